@@ -16,6 +16,7 @@ pub mod log_rotation;
 pub mod metrics;
 pub mod port_relay;
 pub mod secrets;
+pub mod service;
 pub mod text;
 pub mod url;
 pub mod yaml;

@@ -33,13 +33,13 @@ fn pages() -> impl Iterator<Item = &'static ReferencePage> {
 }
 
 mod vagga_pages {
-    use common::config::keys::{HasConfigSchema, split};
+    use common::config::keys::HasConfigSchema;
+    use common::service::{CommonCommandOptions, PROCESS_KEYS, SERVICE_KEYS};
     use vagga_deploy::deploy_file::ApplicationDeployConfig;
-    use vagga_project::config::command::{CapsuleCommandConfig, CommonCommandOptions};
+    use vagga_project::config::command::CapsuleCommandConfig;
     use vagga_project::config::settings::{KEY_GROUPS, USER_ONLY_KEYS};
     use vagga_project::config::{
-        ContainerCommandConfig, ProjectConfig, ServiceGroupConfig, SetupStep, VaggaContainerConfig,
-        VaggaVolumeConfig,
+        ProjectConfig, ServiceGroupConfig, SetupStep, VaggaContainerConfig, VaggaVolumeConfig,
     };
 
     use super::{KeyTable, ReferencePage};
@@ -69,13 +69,12 @@ mod vagga_pages {
 
     /// Returns the configuration keys that the manual lists in the table called `name`.
     fn keys(name: &str) -> Option<KeyTable> {
-        let process = split(ContainerCommandConfig::KEYS, "after");
         let keys = match name {
             "file" => ProjectConfig::KEYS,
             "container" => VaggaContainerConfig::KEYS,
             "every-command" => CommonCommandOptions::KEYS,
-            "command" => process.0,
-            "child" => process.1,
+            "command" => PROCESS_KEYS,
+            "child" => SERVICE_KEYS[2..].concat().leak(),
             "supervise" => ServiceGroupConfig::KEYS,
             "capsule" => CapsuleCommandConfig::KEYS,
             "settings" => KEY_GROUPS.0,

@@ -16,7 +16,6 @@ use super::check::SchemaValidator;
 use super::fingerprint::fingerprint;
 use super::guard::{self, YamlPlaceholderTable};
 use super::json_view::json_view;
-use super::node::{LocatedYamlNode, to_ast};
 use super::problem::{ConfigDiagnostic, ConfigDiagnosticList, ConfigErrorStage};
 use super::schema::ConfigValueSchema;
 use super::source::{ConfigSourceLocation, ConfigSourceMap, ConfigSourceText};
@@ -65,16 +64,6 @@ impl YamlDocument {
         let reader = YamlDocumentLoader::default();
         let tree = reader.read_text(name.to_string(), None, bytes, 0);
         reader.finish(tree)
-    }
-
-    /// Creates a document from a tree that a program has built. The locations in `node` refer to `sources`.
-    pub fn from_node(node: LocatedYamlNode, sources: ConfigSourceMap) -> YamlDocument {
-        let mut list = Vec::new();
-        let tree = Some(to_ast(node, &mut list));
-        YamlDocument {
-            tree,
-            problems: ConfigDiagnosticList { sources, list },
-        }
     }
 
     /// Removes the keys at `paths`. The step `*` matches every key of a mapping.

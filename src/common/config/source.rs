@@ -154,6 +154,26 @@ impl ConfigSourceMap {
         self.list.len() - 1
     }
 
+    /// Returns the start of the line `FILE:LINE` of a file in another format. Its text is not available for excerpts.
+    pub fn add_location(&mut self, location: &str) -> ConfigSourceLocation {
+        let (name, line) = location.rsplit_once(':').unwrap_or((location, ""));
+        let known = self.list.iter().position(|source| source.name == name);
+        let source = known.unwrap_or_else(|| {
+            self.add(ConfigSourceText {
+                name: name.into(),
+                base: None,
+                text: String::new(),
+                shifts: Vec::new(),
+                checkpoints: OnceLock::new(),
+            })
+        });
+        ConfigSourceLocation {
+            source,
+            line: line.parse().unwrap_or(1),
+            column: 1,
+        }
+    }
+
     /// Returns the source text at `index`.
     pub fn get(&self, index: usize) -> Option<&ConfigSourceText> {
         self.list.get(index)

@@ -21,7 +21,7 @@ use super::value::ValidatedConfigValue;
 const MAX_INLINE_ITEM_KEYS: usize = 3;
 
 /// A key of a mapping, with its value and the schema of that value.
-type Entry<'a> = (String, &'a Value, &'a ConfigValueSchema);
+pub type Entry<'a> = (String, &'a Value, &'a ConfigValueSchema);
 
 /// Returns the text of a configuration file. Fails if a path is not valid UTF-8.
 pub fn to_yaml<T: HasConfigSchema + Serialize>(config: &T) -> Result<String, String> {
@@ -56,6 +56,11 @@ pub fn flow(value: &Value) -> String {
 
 /// Like [`flow`], for a value that has a schema.
 pub fn flow_as(value: &Value, kind: &ConfigValueSchema) -> String {
+    YamlWriter::default().flow(value, kind)
+}
+
+/// Formats a number, a keyword or another value whose spelling depends on its schema `kind`.
+pub fn scalar(value: &Value, kind: &ConfigValueSchema) -> String {
     YamlWriter::default().flow(value, kind)
 }
 
@@ -178,7 +183,7 @@ impl YamlWriter<'_> {
 }
 
 /// Returns the entries to write, in order. A value that is not a plain mapping has none.
-fn entries<'a>(value: &'a Value, kind: &'a ConfigValueSchema) -> Vec<Entry<'a>> {
+pub fn entries<'a>(value: &'a Value, kind: &'a ConfigValueSchema) -> Vec<Entry<'a>> {
     let (rule, item) = match kind {
         ConfigValueSchema::Structure(structure) => {
             let written = |key: &'a ConfigKeySchema| {

@@ -43,7 +43,7 @@ const DESCRIPTOR: ConfigValueSchema = ConfigValueSchema::Integer { min: 0, max: 
 const DIGITS: ConfigValueSchema = ConfigValueSchema::Digits;
 const PERCENT: ConfigValueSchema = ConfigValueSchema::Integer { min: 0, max: 100 };
 const FAILURES: ConfigValueSchema = ConfigValueSchema::Integer { min: 1, max: 1000 };
-const SUBDIRS: ConfigValueSchema = ConfigValueSchema::Map(
+pub(crate) const SUBDIRS: ConfigValueSchema = ConfigValueSchema::Map(
     YamlMappingKeyConstraint::Path(ConfigPathConstraint::Relative),
     &TmpfsSubdirConfig::KIND,
 );

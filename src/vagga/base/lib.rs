@@ -3,6 +3,7 @@
 
 pub mod anonymous_volume;
 pub mod archive;
+pub mod build_secret;
 pub mod environ_file;
 pub mod expansion;
 pub mod failure;

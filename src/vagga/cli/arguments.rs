@@ -177,7 +177,7 @@ fn select_with_dependencies(
         if !arguments.only.contains(&word) {
             let dependencies = services
                 .iter()
-                .flat_map(|(_, service)| service.info().dependencies());
+                .flat_map(|(_, service)| service.info().dependencies.all());
             pending.extend(
                 dependencies
                     .filter(|other| !arguments.up.no_deps && allowed.iter().any(|(child, _)| child == other))
@@ -298,7 +298,7 @@ pub fn usage_error(text: String) -> VaggaError {
 
 #[cfg(test)]
 mod tests {
-    use vagga_project::config::ContainerCommandConfig;
+    use vagga_project::config::ServiceSpec;
     use vagga_project::testing::{command, group};
 
     use super::*;
@@ -307,8 +307,8 @@ mod tests {
         line.split_whitespace().map(String::from).collect()
     }
 
-    fn shell() -> ContainerCommandConfig {
-        ContainerCommandConfig {
+    fn shell() -> ServiceSpec {
+        ServiceSpec {
             run: CommandScriptOrArgv::Shell("true".into()),
             ..command()
         }

@@ -179,7 +179,7 @@ pub fn left_out_services<'a>(project: &'a VaggaProject, selected: &BTreeSet<&str
             .map(|other| &other.service),
     );
     let is_expected = |service: &ComposeService| {
-        (service.is_active || dependencies.contains(&service.name)) && service.limits.replicas != Some(0)
+        (service.is_active || dependencies.contains(&service.name)) && service.replicas != Some(0)
     };
     let left_out = services().filter(|service| service.skip_reason().is_some() && is_expected(service));
     left_out.map(|service| service.name.as_str()).collect()
@@ -253,7 +253,11 @@ pub fn check_awaited_health(
         else {
             continue;
         };
-        if service_defaults::apply(info, &image)?.healthcheck.is_none() {
+        if service_defaults::apply(info, &image)?
+            .checks
+            .healthcheck
+            .is_none()
+        {
             let location = service.key_location("depends_on").unwrap_or_default();
             return Err(VaggaError::new(format!(
                 "{location}: {name} waits until {other} is healthy, but {other} has no health check"

@@ -51,7 +51,7 @@ pub fn run(
     }
     if !globals.no_prerequisites {
         start_dependencies(project, globals, &service, rebuilds)?;
-        let is_awaited = |other: &str| service.config.after.iter().any(|name| name == other);
+        let is_awaited = |other: &str| service.config.dependencies.after.iter().any(|name| name == other);
         super::compose_consent::check_awaited_health(
             project,
             &storage,
@@ -109,7 +109,7 @@ fn start_dependencies(
     let running = service.running_group(&groups);
     // Prefer `up` to an imported group `up-PROFILE`, so that a later `vagga up` finds the dependencies running.
     let base_name = base_group_name(service.group_name);
-    let mut dependencies = service.config.dependencies();
+    let mut dependencies = service.config.dependencies.all();
     let is_base_sufficient =
         dependencies.all(|name| find_service(project, &format!("{base_name}/{name}")).is_ok());
     let default_group = if is_base_sufficient {
@@ -119,8 +119,8 @@ fn start_dependencies(
     };
     let group = running.map_or(default_group, |group| group.name());
     for (option, names) in [
-        ("-d", &service.config.after_start),
-        ("--wait", &service.config.after),
+        ("-d", &service.config.dependencies.after_start),
+        ("--wait", &service.config.dependencies.after),
     ] {
         let mut start = RequestedProjectCommand {
             name_or_alias: group.into(),

@@ -6,8 +6,7 @@ use std::path::PathBuf;
 
 use vagga_base::failure::VaggaError;
 use vagga_project::config::{
-    ContainerCommandConfig, ProjectCommandConfig, ProjectConfig, ServiceGroupConfig, VaggaVolumeConfig,
-    references,
+    ProjectCommandConfig, ProjectConfig, ServiceGroupConfig, ServiceSpec, VaggaVolumeConfig, references,
 };
 use vagga_run::UserCommandArguments;
 use vagga_run::supervision::supervise::select_services;
@@ -132,7 +131,7 @@ pub fn default_arguments(config: &ProjectConfig, name: &str) -> Result<UserComma
 pub fn selected_services<'a>(
     group: &'a ServiceGroupConfig,
     arguments: &UserCommandArguments,
-) -> Vec<(&'a str, &'a ContainerCommandConfig)> {
+) -> Vec<(&'a str, &'a ServiceSpec)> {
     let selected = select_services(&group.children, &arguments.only, &arguments.exclude);
     selected
         .into_iter()
@@ -144,7 +143,7 @@ pub fn selected_services<'a>(
 fn processes<'a>(
     command: &'a ProjectCommandConfig,
     arguments: &UserCommandArguments,
-) -> Vec<&'a ContainerCommandConfig> {
+) -> Vec<&'a ServiceSpec> {
     match command {
         ProjectCommandConfig::Command(info) => vec![info],
         ProjectCommandConfig::Supervise(group) => selected_services(group, arguments)
@@ -198,7 +197,7 @@ pub fn all_prerequisites<'a>(
 /// its container.
 fn volumes<'a>(
     config: &'a ProjectConfig,
-    info: &'a ContainerCommandConfig,
+    info: &'a ServiceSpec,
 ) -> BTreeMap<&'a PathBuf, &'a VaggaVolumeConfig> {
     let container = config.containers.get(&info.container);
     let mut all: BTreeMap<&PathBuf, &VaggaVolumeConfig> = container.iter().flat_map(|c| &c.volumes).collect();
@@ -252,7 +251,7 @@ pub fn containers(
 /// Returns the containers that a command or service mounts as volumes.
 pub fn mounted_containers<'a>(
     config: &'a ProjectConfig,
-    info: &'a ContainerCommandConfig,
+    info: &'a ServiceSpec,
 ) -> impl Iterator<Item = &'a String> {
     volumes(config, info)
         .into_values()

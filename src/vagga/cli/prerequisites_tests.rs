@@ -1,14 +1,14 @@
 //! Tests of [`super::prerequisites`] with the manual's examples, volumes and service groups.
 
+use common::service::{PersistentVolumeOptions, SnapshotVolumeOptions};
 use proptest::prelude::*;
-use vagga_project::config::volume::{PersistentVolumeOptions, SnapshotVolumeOptions};
-use vagga_project::config::{ContainerCommandConfig, ProjectCommandConfig, ProjectConfig, VaggaVolumeConfig};
+use vagga_project::config::{ProjectCommandConfig, ProjectConfig, ServiceSpec, VaggaVolumeConfig};
 use vagga_project::testing::{command, config, container, group};
 use vagga_run::UserCommandArguments;
 
 use super::prerequisites::*;
 
-fn with_prerequisites(list: &[&str]) -> ContainerCommandConfig {
+fn with_prerequisites(list: &[&str]) -> ServiceSpec {
     let mut c = command();
     c.common.prerequisites = list.iter().map(ToString::to_string).collect();
     c

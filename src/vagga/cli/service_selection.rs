@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use vagga_base::anonymous_volume::{AnonymousVolumeOwner, base_group_name};
 use vagga_base::failure::VaggaError;
-use vagga_project::config::{ContainerCommandConfig, ProjectCommandConfig, VaggaProject};
+use vagga_project::config::{ProjectCommandConfig, ServiceSpec, VaggaProject};
 use vagga_project::storage::ProjectStorage;
 use vagga_run::running_groups::RunningServiceGroups;
 use vagga_run::setup::registry::RegisteredServiceGroup;
@@ -14,7 +14,7 @@ use vagga_run::setup::service_record::{self, ServiceRecord};
 pub struct SelectedService<'a> {
     pub group: &'a str,
     pub name: &'a str,
-    pub config: &'a ContainerCommandConfig,
+    pub config: &'a ServiceSpec,
 }
 
 impl SelectedService<'_> {

@@ -5,7 +5,7 @@ use std::os::fd::BorrowedFd;
 
 use vagga_base::failure::VaggaError;
 use vagga_base::options::VaggaGlobalOptions;
-use vagga_project::config::{ContainerCommandConfig, VaggaProject};
+use vagga_project::config::{ServiceSpec, VaggaProject};
 use vagga_run::attach::FileChangeHandler;
 use vagga_run::keep_running::{self, group_config};
 use vagga_run::setup::registry::RegisteredServiceGroup;
@@ -72,7 +72,7 @@ pub fn run(
 struct WatchSession<'a> {
     project: &'a VaggaProject,
     globals: &'a VaggaGlobalOptions,
-    services: BTreeMap<&'a str, &'a ContainerCommandConfig>,
+    services: BTreeMap<&'a str, &'a ServiceSpec>,
     watcher: SourceWatcher,
 }
 

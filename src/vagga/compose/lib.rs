@@ -1,9 +1,8 @@
 //! Reads Docker Compose projects.
 //!
 //! 1. `load` merges the Compose files into one tree, and substitutes the [`variables`].
-//! 2. [`model`] reads that tree into a [`ComposeProject`]. Development and deployment both use this model.
-//! 3. [`translate`] derives vagga's containers and service groups from the model.
-//! 4. [`canonical`] presents the model as `docker compose config` does.
+//! 2. [`model`] reads that tree into a [`ComposeProject`], with a `ServiceSpec` for each service.
+//! 3. [`canonical`] presents the project as `docker compose config` does.
 //!
 //! Only the first two steps read files.
 
@@ -11,7 +10,6 @@ pub mod canonical;
 pub mod files;
 mod load;
 pub mod model;
-pub mod translate;
 pub mod variables;
 mod warning;
 pub mod words;
@@ -21,3 +19,8 @@ pub use load::{
 };
 pub use model::ComposeProject;
 pub use warning::{Checked, ConfigImportWarning, WarningKind};
+
+/// Name of the service group that has the services of a Compose project.
+pub const UP_COMMAND: &str = "up";
+/// `up-PROFILE` is short for `--profile PROFILE up`.
+pub const PROFILE_ALIAS_PREFIX: &str = "up-";

@@ -46,8 +46,8 @@ impl ConfigImportWarning {
         Self { kind, ..self }
     }
 
-    /// Returns the warning about a value that the translation drops. It is an error unless it has another kind.
-    pub(crate) fn for_dropped_value(&self) -> Self {
+    /// Returns the warning about a value that the service lacks. It is an error unless it has another kind.
+    pub fn for_dropped_value(&self) -> Self {
         let mut warning = self.clone();
         if warning.kind == WarningKind::Notice {
             warning.kind = WarningKind::Invalid;

@@ -5,16 +5,16 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
+use common::service::CommonCommandOptions;
 use sys::namespace::{IdMapWriteMethod, UidGidMapRange, UserNamespaceIdMap};
 use sys::testing::TestTempDir;
 use vagga_base::failure::VaggaError;
 use vagga_base::ids::ContainerIdMaps;
 
-use crate::config::command::CommonCommandOptions;
 use crate::config::compose::ProjectVariableSource;
 use crate::config::load::load_project_with;
 use crate::config::{
-    CommandScriptOrArgv, ContainerCommandConfig, ProjectCommandConfig, ProjectConfig, ServiceGroupConfig,
+    CommandScriptOrArgv, ProjectCommandConfig, ProjectConfig, ServiceGroupConfig, ServiceSpec,
     VaggaContainerConfig, VaggaProject, VaggaSettings,
 };
 use crate::storage::ProjectStorage;
@@ -25,49 +25,18 @@ pub fn load_project(cwd: &Path, env: &dyn Fn(&str) -> Option<String>) -> Result<
 }
 
 /// Returns a command that runs `true` in container `c` with default options.
-pub fn command() -> ContainerCommandConfig {
-    ContainerCommandConfig {
-        common: CommonCommandOptions::default(),
+pub fn command() -> ServiceSpec {
+    ServiceSpec {
         container: "c".into(),
         run: CommandScriptOrArgv::Command(vec!["true".into()]),
-        work_dir: None,
-        accepts_arguments: None,
-        environ: BTreeMap::new(),
-        volumes: BTreeMap::new(),
-        write_mode: Default::default(),
-        user_id: 0,
-        external_user_id: None,
-        group_id: 0,
-        supplementary_gids: Vec::new(),
-        pid1mode: Default::default(),
-        network: None,
-        after: Vec::new(),
-        ready: None,
-        health: None,
-        after_start: Vec::new(),
-        restart_with: Vec::new(),
-        healthcheck: None,
-        stop_signal: None,
-        stop_timeout: None,
-        capabilities: None,
-        sysctls: BTreeMap::new(),
-        no_new_privileges: false,
-        tty: false,
-        ulimits: BTreeMap::new(),
-        max_restarts: None,
-        unset_environ: Vec::new(),
-        stdin_open: false,
-        watch: Vec::new(),
-        job: false,
-        restart: Default::default(),
+        ..ServiceSpec::default()
     }
 }
 
 /// Returns a `!Supervise` command (service group) with the given services.
-pub fn group<const N: usize>(children: [(&str, ContainerCommandConfig); N]) -> ServiceGroupConfig {
-    let child = |(n, c): (&str, ContainerCommandConfig)| {
-        (n.to_string(), crate::config::ServiceCommandConfig::Command(c))
-    };
+pub fn group<const N: usize>(children: [(&str, ServiceSpec); N]) -> ServiceGroupConfig {
+    let child =
+        |(n, c): (&str, ServiceSpec)| (n.to_string(), crate::config::ServiceCommandConfig::Command(c));
     ServiceGroupConfig {
         common: CommonCommandOptions::default(),
         mode: Default::default(),

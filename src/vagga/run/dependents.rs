@@ -17,6 +17,7 @@ pub fn find(config: &ServiceGroupConfig, restarted: &[&str], mut candidates: Vec
             service.is_some_and(|service| {
                 service
                     .info()
+                    .dependencies
                     .restart_with
                     .iter()
                     .any(|other| other == dependency)

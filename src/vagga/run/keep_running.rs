@@ -240,7 +240,7 @@ fn check_abort(
     let is_awaited_job = |name: &&String| {
         let mut others = services.iter().filter_map(|other| group.children.get(other));
         group.children.get(*name).is_some_and(|child| child.info().job)
-            && others.any(|other| other.info().after.contains(*name))
+            && others.any(|other| other.info().dependencies.after.contains(*name))
     };
     let is_named = |name: &&String| options.named.is_empty() || options.named.contains(name);
     let mut monitored = services

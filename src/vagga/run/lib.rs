@@ -29,13 +29,13 @@ pub mod supervision;
 pub mod user_groups;
 pub mod watch;
 
-use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::Duration;
 
 use common::cli::output::print_colored;
+use common::service::{CommandScriptOrArgv, RootfsWriteMode, ServiceSpec};
 
 use planning::conflicts::ServiceGroupRecord;
 use planning::inotify;
@@ -47,10 +47,6 @@ use supervision::control_socket::ServiceGroupControlSocket;
 use supervision::{single, supervise};
 use vagga_base::failure::VaggaError;
 use vagga_base::options::VaggaGlobalOptions;
-use vagga_project::config::command::{
-    CommandScriptOrArgv, CommonCommandOptions, ContainerCommandConfig, Pid1Mode, RootfsWriteMode,
-    ServiceRestartPolicy,
-};
 use vagga_project::config::{ProjectCommandConfig, ServiceGroupConfig, VaggaProject};
 use vagga_project::storage::ProjectStorage;
 
@@ -285,45 +281,16 @@ pub fn run_in_container(
 }
 
 /// Builds a command definition that sets only `container`, `run` and `write-mode`.
-fn ad_hoc_command(container: &str, writable: bool, argv: &[String]) -> ContainerCommandConfig {
-    ContainerCommandConfig {
-        common: CommonCommandOptions::default(),
+fn ad_hoc_command(container: &str, writable: bool, argv: &[String]) -> ServiceSpec {
+    ServiceSpec {
         container: container.to_string(),
         run: CommandScriptOrArgv::Command(argv.to_vec()),
-        work_dir: None,
-        accepts_arguments: None,
-        environ: BTreeMap::new(),
-        volumes: BTreeMap::new(),
         write_mode: if writable {
             RootfsWriteMode::transient_hard_link_copy
         } else {
             RootfsWriteMode::read_only
         },
-        user_id: 0,
-        external_user_id: None,
-        group_id: 0,
-        supplementary_gids: Vec::new(),
-        pid1mode: Pid1Mode::wait,
-        network: None,
-        after: Vec::new(),
-        ready: None,
-        health: None,
-        after_start: Vec::new(),
-        restart_with: Vec::new(),
-        healthcheck: None,
-        stop_signal: None,
-        stop_timeout: None,
-        capabilities: None,
-        sysctls: BTreeMap::new(),
-        no_new_privileges: false,
-        tty: false,
-        ulimits: BTreeMap::new(),
-        max_restarts: None,
-        unset_environ: Vec::new(),
-        stdin_open: false,
-        watch: Vec::new(),
-        job: false,
-        restart: ServiceRestartPolicy::never,
+        ..ServiceSpec::default()
     }
 }
 

@@ -7,15 +7,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
 use std::path::PathBuf;
 
+use common::service::{CommonCommandOptions, RootfsWriteMode, ServiceNetworkConfig};
 use sys::process::signal_by_name;
 use vagga_base::anonymous_volume::{AnonymousVolumeOwner, base_group_name};
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
 use vagga_base::hostname::is_hostname;
 use vagga_base::ids;
 use vagga_base::options::VaggaGlobalOptions;
-use vagga_project::config::command::{CommonCommandOptions, RootfsWriteMode, ServiceNetworkConfig};
 use vagga_project::config::{
-    CommandScriptOrArgv, ContainerCommandConfig, ServiceCommandConfig, ServiceGroupConfig, VaggaProject,
+    CommandScriptOrArgv, ServiceCommandConfig, ServiceGroupConfig, ServiceSpec, VaggaProject,
     VaggaVolumeConfig,
 };
 use vagga_project::storage::ProjectStorage;
@@ -46,7 +46,7 @@ pub struct ConfiguredService<'a> {
     pub group_name: &'a str,
     pub group: &'a ServiceGroupConfig,
     pub name: &'a str,
-    pub config: &'a ContainerCommandConfig,
+    pub config: &'a ServiceSpec,
 }
 
 impl ConfiguredService<'_> {
@@ -87,11 +87,11 @@ pub struct OneOffNetworkOptions<'a> {
 }
 
 impl OneOffCommand<'_> {
-    fn apply_to(&self, service: &ContainerCommandConfig) -> Result<ContainerCommandConfig, VaggaError> {
+    fn apply_to(&self, service: &ServiceSpec) -> Result<ServiceSpec, VaggaError> {
         let mut config = service.clone();
         config.common = CommonCommandOptions::default();
         config.work_dir = self.overrides.work_dir.clone().or(config.work_dir);
-        (config.ready, config.health, config.healthcheck) = (None, None, None);
+        config.checks = Default::default();
         config.volumes.extend(self.volumes.clone());
         if let Some(network) = &mut config.network {
             if !self.network.publishes_service_ports {
@@ -277,7 +277,7 @@ fn supervise(
     };
     let register = || sharing::register_command(storage, project, registration);
     if command.detaches {
-        process.service.stop_signal = config.info().stop_signal.as_deref().and_then(signal_by_name);
+        process.service.stop_signal = config.info().stop.stop_signal.as_deref().and_then(signal_by_name);
     }
     if !command.detaches && !command.keeps_record {
         return single::run_named(name, process, &config.info().common, &prerequisites, register);
@@ -305,7 +305,7 @@ fn describe(
     context: &InvocationWideSettings<'_>,
     service: &ConfiguredService<'_>,
     name: &str,
-    config: &ContainerCommandConfig,
+    config: &ServiceSpec,
 ) -> ServiceGroupRecord {
     let owner = AnonymousVolumeOwner::service(service.group_name, service.name);
     let keys = persistent_volume_names(&context.project.config, config);
@@ -331,6 +331,7 @@ fn describe(
 /// Returns the host ports for which any free port will do. The user's own `--publish` is exact.
 fn movable_ports(project: &VaggaProject, options: &OneOffNetworkOptions<'_>) -> BTreeMap<u16, u16> {
     let ports = project
+        .compose
         .movable_ports
         .iter()
         .filter(|port| !options.ports.contains_key(port));

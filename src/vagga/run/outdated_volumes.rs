@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use vagga_base::anonymous_volume::AnonymousVolumeOwner;
 use vagga_base::failure::VaggaError;
 use vagga_base::{ids, sandbox};
-use vagga_project::config::{ContainerCommandConfig, ServiceCommandConfig, VaggaProject, VaggaVolumeConfig};
+use vagga_project::config::{ServiceCommandConfig, ServiceSpec, VaggaProject, VaggaVolumeConfig};
 use vagga_project::storage::volume_seed::{VolumeSeedRecord, recorded_volumes};
 use vagga_project::storage::{ContainerImage, ProjectStorage};
 
@@ -92,7 +92,7 @@ fn anonymous_mounts(
     project: &VaggaProject,
     storage: &ProjectStorage,
     owner: AnonymousVolumeOwner<'_>,
-    info: &ContainerCommandConfig,
+    info: &ServiceSpec,
     image: &ContainerImage,
 ) -> BTreeSet<PathBuf> {
     let Some(container) = project.config.containers.get(&info.container) else {

@@ -38,9 +38,7 @@ pub fn restore(
                     "to recreate it, which discards its files outside volumes, run `vagga up -d {name}`"
                 )));
             };
-            let aliases = network.hosts.values_mut().filter(|alias| **alias == network.ip);
-            aliases.for_each(|alias| alias.clone_from(ip));
-            network.ip.clone_from(ip);
+            network.set_address(ip.clone());
         }
         *current = previous;
     }

@@ -247,7 +247,7 @@ impl DesiredGroup<'_> {
             services,
             removed,
             volume_names: self.project.compose.volume_names.clone(),
-            movable_ports: self.project.movable_ports.clone(),
+            movable_ports: self.project.compose.movable_ports.clone(),
         }
     }
 }

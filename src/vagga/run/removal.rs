@@ -46,7 +46,7 @@ pub fn stop_services(
             pending
                 .iter()
                 .filter_map(info)
-                .flat_map(|info| info.dependencies()),
+                .flat_map(|info| info.dependencies.all()),
         );
         let unneeded: Vec<String>;
         // The configuration has no dependency cycles.

@@ -8,11 +8,11 @@ use std::path::Path;
 pub use common::container::overrides::ServiceSettingOverrides;
 use common::container::plan::FileOwnerOverride;
 use common::container::{BindMountSource, MountOperation};
+use common::service::ServicePrivileges;
 use serde_derive::{Deserialize, Serialize};
 use sys::host_program;
 use sys::path::ConfinedRootDir;
 use vagga_base::environ_file::EnvironmentVariableMap;
-use vagga_base::ids::privileges::PrivilegeLimits;
 
 use super::planning::spec::VaggaProcessSpec;
 
@@ -78,7 +78,7 @@ pub struct CommandStartSettings {
     /// The supplementary groups, or `None` to keep the caller's host groups.
     pub groups: Option<Vec<u32>>,
     #[serde(default)]
-    pub limits: PrivilegeLimits,
+    pub limits: ServicePrivileges,
     pub work_dir: OsString,
     pub environ: Vec<(OsString, OsString)>,
 }

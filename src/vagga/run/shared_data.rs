@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
-use vagga_project::config::{ContainerCommandConfig, VaggaVolumeConfig};
+use vagga_project::config::{ServiceSpec, VaggaVolumeConfig};
 use vagga_project::storage::{ContainerImage, ImageStartupConfig, ProjectStorage};
 
 use crate::planning::conflicts::ServiceGroupRecord;
@@ -16,7 +16,7 @@ use crate::setup::registry::ServiceGroupRegistry;
 /// Returns the sources of the writable mounts in the image's `VOLUME`s, which is where an image keeps its data.
 pub fn sources(
     storage: &ProjectStorage,
-    service: &ContainerCommandConfig,
+    service: &ServiceSpec,
     image: &ContainerImage,
 ) -> Result<BTreeSet<PathBuf>, VaggaError> {
     let startup =

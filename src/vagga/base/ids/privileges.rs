@@ -1,15 +1,14 @@
 //! Drops vagga's privileges and inherited state before a program is executed in a container. Used for
 //! commands, build steps and `exec`.
 
-use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read, Write};
 use std::os::fd::AsFd;
 use std::path::Path;
 
 use common::lithos_config::rlimits::RESOURCES;
+use common::service::ServicePrivileges;
 use nix::sys::resource::{getrlimit, setrlimit};
-use serde_derive::{Deserialize, Serialize};
 use sys::capability::CapabilitySet;
 use sys::namespace::{self, IdMapWriteMethod, UidGidMapRange, UserNamespaceIdMap};
 use sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags};
@@ -20,7 +19,7 @@ use super::nested::swap_with_root;
 use crate::failure::{VaggaError, exit};
 
 /// The user and group IDs that a command runs with.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq)]
 pub struct CommandUidAndGids {
     /// User ID that the command sees.
     pub uid: u32,
@@ -35,48 +34,43 @@ pub struct CommandUidAndGids {
     pub gid: u32,
     /// The complete list of supplementary groups.
     pub groups: Vec<u32>,
-    pub limits: PrivilegeLimits,
+    pub limits: ServicePrivileges,
 }
 
-/// The privileges that a service gives up.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PrivilegeLimits {
-    /// The names of the capabilities that stay in the bounding set, or `None` to keep all.
-    pub capabilities: Option<Vec<String>>,
-    pub forbids_new_privileges: bool,
-    /// The soft and hard resource limits by name. A value of -1 is unlimited.
-    #[serde(default)]
-    pub ulimits: BTreeMap<String, [i64; 2]>,
-}
-
-impl PrivilegeLimits {
-    /// Restricts the programs that this process executes. It must be in its final user namespace, and still be root.
-    pub fn apply(&self) -> Result<(), VaggaError> {
-        let failed = |e: io::Error| fail(format!("cannot drop the service's privileges: {e}"));
-        if let Some(names) = &self.capabilities {
-            let kept = CapabilitySet::from_names(names).map_err(fail)?;
-            capability::limit_bounding_set(kept).map_err(failed)?;
-        }
-        if self.forbids_new_privileges {
-            capability::no_new_privileges().map_err(failed)?;
-        }
-        for (name, resource) in RESOURCES {
-            let Some(requested) = self.ulimits.get(name) else {
-                continue;
-            };
-            // Only the host's root can raise a hard limit.
-            let set = getrlimit(resource).and_then(|(_, max)| {
-                let [soft, hard] = requested.map(|value| u64::try_from(value).unwrap_or(max).min(max));
-                setrlimit(resource, soft, hard)
-            });
-            set.map_err(|e| {
-                fail(format!(
-                    "cannot set the limit {name}: {e}; `soft` must not exceed `hard`"
-                ))
-            })?;
-        }
-        Ok(())
+/// Restricts the programs that this process executes. It must be in its final user namespace, and still be root.
+pub fn restrict(privileges: &ServicePrivileges) -> Result<(), VaggaError> {
+    let ServicePrivileges {
+        capabilities,
+        no_new_privileges,
+        ulimits,
+        // The processes that own the service's namespaces set these.
+        sysctls: _,
+    } = privileges;
+    let failed = |e: io::Error| fail(format!("cannot drop the service's privileges: {e}"));
+    if let Some(names) = capabilities {
+        let kept = CapabilitySet::from_names(names).map_err(fail)?;
+        capability::limit_bounding_set(kept).map_err(failed)?;
     }
+    if *no_new_privileges {
+        capability::no_new_privileges().map_err(failed)?;
+    }
+    for (name, resource) in RESOURCES {
+        let Some(limit) = ulimits.get(name) else {
+            continue;
+        };
+        // Only the host's root can raise a hard limit.
+        let set = getrlimit(resource).and_then(|(_, max)| {
+            let [soft, hard] =
+                [limit.soft, limit.hard].map(|value| u64::try_from(value).unwrap_or(max).min(max));
+            setrlimit(resource, soft, hard)
+        });
+        set.map_err(|e| {
+            fail(format!(
+                "cannot set the limit {name}: {e}; `soft` must not exceed `hard`"
+            ))
+        })?;
+    }
+    Ok(())
 }
 
 /// Forks the process that will execute a command.
@@ -193,7 +187,7 @@ impl CommandUidAndGids {
             keep_file_access()?;
         }
         self.prepare_files(work_dir)?;
-        self.limits.apply()?;
+        restrict(&self.limits)?;
         drop_privileges(self.ids(maps), terminal, first_closed)
     }
 

@@ -1,6 +1,8 @@
 //! Writes a `vagga.yaml` that the user will edit, with block style for long values, flow style for short ones, and
 //! comments above their keys.
 
+mod from_config;
+
 use std::fmt::Write;
 
 /// Maximum width, including indentation, up to which a YAML value is written on one line.

@@ -9,8 +9,8 @@ use vagga_project::config::references::{
     source_container, volumes,
 };
 use vagga_project::config::{
-    CommandScriptOrArgv, ContainerCommandConfig, ProjectCommandConfig, ProjectConfig, SetupStep,
-    VaggaContainerConfig, dockerfile_expansion,
+    CommandScriptOrArgv, ProjectCommandConfig, ProjectConfig, ServiceSpec, SetupStep, VaggaContainerConfig,
+    dockerfile_expansion,
 };
 use vagga_project::container::program::CMDLINE_PLACEHOLDER;
 
@@ -115,8 +115,7 @@ fn lint_dockerfiles(config: &ProjectConfig, root: &Path, findings: &mut Vec<Conf
 
 /// Reports containers that run shell scripts but whose `default-shell` lacks the `$cmdline` placeholder.
 fn lint_default_shell(config: &ProjectConfig, findings: &mut Vec<ConfigValidationProblem>) {
-    let runs_shell_script =
-        |info: &&ContainerCommandConfig| matches!(info.run, CommandScriptOrArgv::Shell(_));
+    let runs_shell_script = |info: &&ServiceSpec| matches!(info.run, CommandScriptOrArgv::Shell(_));
     let script_containers: BTreeSet<&str> = processes(config)
         .filter(runs_shell_script)
         .map(|i| i.container.as_str())
@@ -144,7 +143,7 @@ fn lint_process(
     config: &ProjectConfig,
     trail: &ConfigKeyPath,
     subject: &str,
-    info: &ContainerCommandConfig,
+    info: &ServiceSpec,
     findings: &mut Vec<ConfigValidationProblem>,
 ) {
     lint_unexpanded_variables(trail, &info.environ, findings);
@@ -170,7 +169,11 @@ fn lint_process(
         );
     }
     let port = |text: &str| text.rsplit(':').next().and_then(|port| port.parse::<u16>().ok());
-    let ready_port = info.ready.as_ref().and_then(|ready| port(ready.tcp.as_deref()?));
+    let ready_port = info
+        .checks
+        .ready
+        .as_ref()
+        .and_then(|ready| port(ready.tcp.as_deref()?));
     if ready_port.is_some() && ready_port == info.common.pass_tcp_socket.as_deref().and_then(port) {
         let text = format!(
             "the `ready` check of {subject} always passes, because `pass-tcp-socket` makes vagga itself \
@@ -217,7 +220,7 @@ fn lint_unexpanded_variables(
 fn lint_service_keys(
     trail: &ConfigKeyPath,
     subject: &str,
-    info: &ContainerCommandConfig,
+    info: &ServiceSpec,
     findings: &mut Vec<ConfigValidationProblem>,
 ) {
     let set = [

@@ -15,7 +15,6 @@ use std::collections::btree_map::Entry;
 use std::path::{Path, PathBuf};
 
 use common::application::cluster_settings::find_project_root;
-use common::config::YamlDocument;
 use common::config::problem::{ConfigDiagnostic, ConfigDiagnosticList, ConfigErrorStage};
 use common::config::source::FILE_START;
 
@@ -24,7 +23,9 @@ use vagga_project::config::compose::ProjectVariableSource;
 use vagga_project::config::load::{self, InvalidConfigFile, LoadedProjectConfig};
 use vagga_project::config::lookup::{self, ProjectConfigFiles};
 use vagga_project::config::references::{self, ConfigProblemSeverity, ConfigValidationProblem};
-use vagga_project::config::{DefinitionFilesByName, VaggaSettings, dockerfile_expansion, settings_files};
+use vagga_project::config::{
+    DefinitionFilesByName, VaggaSettings, compose_definitions, dockerfile_expansion, settings_files,
+};
 
 /// The result of `vagga check`: the formatted problems and their counts.
 #[derive(Debug, Default)]
@@ -122,8 +123,7 @@ fn check_files(
     let mut expanded = loaded.config.clone();
     dockerfile_expansion::expand_all(&mut expanded, &project_files.root);
     let database_notes = database_dirs::notes(&expanded, &project_files.root);
-    for note in loaded
-        .compose_notes
+    for note in compose_definitions::describe_differences(&loaded.compose, &loaded.compose_notes)
         .iter()
         .chain(&loaded.compose.warnings)
         .chain(&database_notes)
@@ -151,11 +151,12 @@ fn problems_by_file(
     findings: Vec<ConfigValidationProblem>,
     project_files: &ProjectConfigFiles,
 ) -> BTreeMap<PathBuf, ConfigDiagnosticList> {
-    let mut documents = BTreeMap::from_iter(loaded.compose_document(&project_files.boundary_dir));
+    let mut documents = BTreeMap::new();
     let LoadedProjectConfig {
         origins,
         invalid_files: unread,
         rejected_mixins: refused,
+        compose,
         ..
     } = loaded;
     let main = project_files
@@ -172,8 +173,21 @@ fn problems_by_file(
             Entry::Occupied(mut file) => file.get_mut().list.extend(problems.list),
         }
     }
+    let compose_file = compose.files.first();
     for finding in findings {
         let path = defining_file(&finding, &origins).unwrap_or(&main);
+        let stage = ConfigErrorStage::Consistency {
+            error: finding.severity != ConfigProblemSeverity::Suspicious,
+        };
+        if let Some(first) = compose_file.filter(|file| *path == project_files.boundary_dir.join(file)) {
+            let problems = files.entry(path.clone()).or_default();
+            let location = compose_definitions::locate(&compose, &finding.path).unwrap_or(first);
+            let position = problems.sources.add_location(location);
+            problems
+                .list
+                .push(ConfigDiagnostic::new(stage, position, finding.text));
+            continue;
+        }
         let document = documents
             .entry(path.clone())
             .or_insert_with(|| load::read_document(project_files, path));
@@ -181,7 +195,10 @@ fn problems_by_file(
             sources: document.sources().clone(),
             list: Vec::new(),
         });
-        problems.list.push(locate_finding(&finding, document));
+        let position = document.location_of(&finding.path).unwrap_or(FILE_START);
+        problems
+            .list
+            .push(ConfigDiagnostic::new(stage, position, finding.text));
     }
     files
 }
@@ -197,14 +214,6 @@ fn defining_file<'a>(
         Some("containers") => origins.containers.get(name),
         _ => None,
     }
-}
-
-fn locate_finding(finding: &ConfigValidationProblem, document: &YamlDocument) -> ConfigDiagnostic {
-    let stage = ConfigErrorStage::Consistency {
-        error: finding.severity != ConfigProblemSeverity::Suspicious,
-    };
-    let position = document.location_of(&finding.path).unwrap_or(FILE_START);
-    ConfigDiagnostic::new(stage, position, finding.text.clone())
 }
 
 #[cfg(test)]

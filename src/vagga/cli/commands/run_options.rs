@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use common::service::PersistentVolumeOptions;
 use sys::path::normalize;
 use vagga_base::anonymous_volume::AnonymousVolumeOwner;
 use vagga_project::config::VaggaVolumeConfig;
-use vagga_project::config::volume::PersistentVolumeOptions;
 use vagga_project::config::volume_usage::is_volume_used;
 use vagga_project::storage::stack::Stack;
 use vagga_run::one_off::OneOffNetworkOptions;

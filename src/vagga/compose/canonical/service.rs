@@ -11,10 +11,10 @@ use crate::load::paths::DEFAULT_CONTEXT_KEY;
 use crate::load::tree::{ComposeYamlNode, string_list};
 use crate::model::ComposeService;
 use crate::model::build::ComposeBuild;
-use crate::model::healthcheck::HealthcheckTest;
 use crate::model::mounts::{ComposeMount, MountKind};
 use crate::model::ports::{PortEntry, format_range};
 use crate::model::secrets::{SECRETS_DIR, definition_name};
+use crate::model::spec::read_arguments;
 
 pub fn describe(service: &ComposeService, paths: &PathResolver) -> Checked<Object> {
     let definition = &service.definition;
@@ -23,9 +23,9 @@ pub fn describe(service: &ComposeService, paths: &PathResolver) -> Checked<Objec
     }
     let mut keys = convert_entries(definition);
     keys.remove("env_file");
-    for (key, arguments) in [("command", &service.command), ("entrypoint", &service.entrypoint)] {
-        if let Some(arguments) = arguments {
-            keys.insert(key.into(), json!(arguments.clone()?));
+    for key in ["command", "entrypoint"] {
+        if let Some(arguments) = read_arguments(definition, key) {
+            keys.insert(key.into(), json!(arguments?));
         }
     }
     let mut ports = Vec::new();
@@ -73,11 +73,9 @@ pub fn describe(service: &ComposeService, paths: &PathResolver) -> Checked<Objec
         ("volumes", volumes.into()),
     ];
     set_long_forms(&mut keys, long_forms);
-    if let Some(Ok(HealthcheckTest::Shell(script))) =
-        service.healthcheck.as_ref().and_then(|check| check.test.as_ref())
-        && definition
-            .get_nested("healthcheck.test")
-            .is_some_and(|test| test.text().is_some())
+    if let Some(script) = definition
+        .get_nested("healthcheck.test")
+        .and_then(ComposeYamlNode::text)
     {
         keys["healthcheck"]["test"] = json!(["CMD-SHELL", script]);
     }
@@ -245,7 +243,7 @@ fn networks(service: &ComposeService) -> Value {
         .iter()
         .map(|(name, options)| (name.clone(), convert("networks", options)));
     let mut networks = Object::from_iter(named.chain(configured));
-    if networks.is_empty() && service.network.mode.is_none() {
+    if networks.is_empty() && definition.get_text("network_mode").is_none() {
         networks.insert("default".into(), Value::Null);
     }
     networks.into()

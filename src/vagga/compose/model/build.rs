@@ -1,11 +1,13 @@
 //! The keys `image` and `build`, which determine where the image of a service comes from.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use vagga_base::build_secret::BuildSecretSource;
 use vagga_base::image_name::{DOCKER_HUB, OciPlatform, RegistryImageRef};
 
 use super::ModelSource;
-use super::secrets::BuildSecret;
+use super::secrets::read_build_secret;
 use crate::files::read_project_file;
 use crate::load::paths::{DEFAULT_CONTEXT_KEY, project_relative};
 use crate::load::tree::{ComposeYamlNode, ComposeYamlValue};
@@ -37,14 +39,16 @@ pub struct ComposeBuild {
     pub is_used: bool,
     pub target: Option<String>,
     /// An argument without a value has the value of the variable with its name, or is omitted.
-    pub args: Vec<(String, String)>,
-    pub secrets: Vec<Checked<BuildSecret>>,
+    pub args: BTreeMap<String, String>,
+    pub secrets: BTreeMap<String, BuildSecretSource>,
     /// The IDs that stand for the user's SSH agent.
-    pub ssh: Vec<Checked<String>>,
+    pub ssh: Vec<String>,
     /// The name and the service of each entry of `additional_contexts`.
-    pub service_contexts: Vec<Checked<(String, String)>>,
+    pub service_contexts: Vec<(String, String)>,
     /// The warning about a missing Dockerfile.
     pub notes: Vec<ConfigImportWarning>,
+    /// The entries that `secrets`, `ssh` and `service_contexts` lack.
+    pub dropped_inputs: Vec<ConfigImportWarning>,
     pub(crate) definition: ComposeYamlNode,
 }
 
@@ -74,6 +78,8 @@ impl ComposeBuild {
                 Some((name, value))
             });
         let secrets = build.get_list("secrets").into_iter();
+        let secrets = secrets.map(|entry| read_build_secret(source, entry));
+        let mut dropped_inputs = Vec::new();
         Some(ComposeBuild {
             context: build_context(build).into(),
             dockerfile: dockerfile_name(build).into(),
@@ -83,10 +89,11 @@ impl ComposeBuild {
             is_used: effective_build(source, service).is_some(),
             target: build.get_string("target").filter(|target| !target.is_empty()),
             args: args.collect(),
-            secrets: secrets.map(|entry| BuildSecret::read(source, entry)).collect(),
-            ssh: read_ssh_ids(build),
-            service_contexts: read_service_contexts(build),
+            secrets: valid_entries(secrets, &mut dropped_inputs).collect(),
+            ssh: valid_entries(read_ssh_ids(build), &mut dropped_inputs).collect(),
+            service_contexts: valid_entries(read_service_contexts(build), &mut dropped_inputs).collect(),
             notes,
+            dropped_inputs,
             definition: build.clone(),
         })
     }
@@ -95,6 +102,15 @@ impl ComposeBuild {
     pub fn is_same_as(&self, other: &ComposeBuild) -> bool {
         self.definition.value == other.definition.value
     }
+}
+
+fn valid_entries<T>(
+    entries: impl IntoIterator<Item = Checked<T>>,
+    dropped: &mut Vec<ConfigImportWarning>,
+) -> impl Iterator<Item = T> {
+    entries
+        .into_iter()
+        .filter_map(|entry| entry.map_err(|warning| dropped.push(warning)).ok())
 }
 
 /// Returns the value of `DOCKER_DEFAULT_PLATFORM`, if it gives the service `item` another platform than the host's.

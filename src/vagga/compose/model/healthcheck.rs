@@ -1,61 +1,43 @@
-//! The key `healthcheck` of a Compose service, and Compose's durations.
+//! The key `healthcheck` of a Compose service.
 
-use std::time::Duration;
+use common::service::{CommandScriptOrArgv, ServiceHealthcheckConfig};
 
-use common::config::duration;
-
-use crate::Checked;
+use super::spec::SpecReader;
 use crate::load::tree::{ComposeYamlNode, string_list};
 
-/// The image provides the settings that are `None`.
-#[derive(Debug)]
-pub struct ComposeHealthcheck {
-    pub is_disabled: bool,
-    pub test: Option<Checked<HealthcheckTest>>,
-    pub interval: Option<Checked<Duration>>,
-    pub timeout: Option<Checked<Duration>>,
-    pub start_period: Option<Checked<Duration>>,
-    pub start_interval: Option<Checked<Duration>>,
-    /// The text of the number. vagga's schema validates it.
-    pub retries: Option<String>,
-}
-
-#[derive(Debug)]
-pub enum HealthcheckTest {
-    Shell(String),
-    Command(Vec<String>),
-}
-
-impl ComposeHealthcheck {
-    pub(super) fn read(check: &ComposeYamlNode) -> ComposeHealthcheck {
+impl SpecReader<'_> {
+    pub fn healthcheck(&mut self, check: &ComposeYamlNode) -> ServiceHealthcheckConfig {
         let words = string_list(check.get("test"));
-        let test = match (check.get_string("test"), words.split_first()) {
-            (Some(script), _) => Some(Ok(HealthcheckTest::Shell(script))),
+        if check.has_flag("disable") || words == ["NONE"] {
+            return ServiceHealthcheckConfig {
+                disable: true,
+                ..ServiceHealthcheckConfig::default()
+            };
+        }
+        let command = match (check.get_string("test"), words.split_first()) {
+            (Some(script), _) => Some(CommandScriptOrArgv::Shell(script)),
             (_, Some((first, [script, ..]))) if first == "CMD-SHELL" => {
-                Some(Ok(HealthcheckTest::Shell(script.clone())))
+                Some(CommandScriptOrArgv::Shell(script.clone()))
             }
             (_, Some((first, argv @ [_, ..]))) if first == "CMD" => {
-                Some(Ok(HealthcheckTest::Command(argv.to_vec())))
+                Some(CommandScriptOrArgv::Command(argv.to_vec()))
             }
-            (_, Some(_)) => Some(Err(
-                check.warning("healthcheck: `test` was ignored; start it with CMD or CMD-SHELL")
-            )),
+            (_, Some(_)) => {
+                let warning =
+                    check.warning("healthcheck: `test` was ignored; start it with CMD or CMD-SHELL");
+                self.differences.input(Err(warning))
+            }
             (_, None) => None,
         };
-        ComposeHealthcheck {
-            is_disabled: check.has_flag("disable") || words == ["NONE"],
-            test,
-            interval: read_duration(check, "interval"),
-            timeout: read_duration(check, "timeout"),
-            start_period: read_duration(check, "start_period"),
-            start_interval: read_duration(check, "start_interval"),
-            retries: check.get_string("retries"),
+        let retries = check.get("retries");
+        ServiceHealthcheckConfig {
+            command,
+            interval: self.duration(check, "interval"),
+            timeout: self.duration(check, "timeout"),
+            start_period: self.duration(check, "start_period"),
+            start_interval: self.duration(check, "start_interval"),
+            retries: retries.and_then(|value| self.count("retries", value, value.text()?)),
+            disable: false,
         }
     }
-}
-
-pub(super) fn read_duration(item: &ComposeYamlNode, key: &str) -> Option<Checked<Duration>> {
-    let value = item.get(key)?;
-    let duration = value.text().and_then(duration::parse_compose);
-    Some(duration.ok_or_else(|| value.warning(format!("{key} was ignored; write a duration such as 30s"))))
 }

@@ -1,61 +1,10 @@
 //! Finds the keys of a Compose service that have no effect in development or in production.
 
 use super::build::{ImageSource, image_source};
+use super::differences::ServiceDifferences;
+use super::known_keys::SUPPORTED_SERVICE_KEYS;
 use super::{ModelSource, development_keys, ignored_keys, mounts, privileges};
-use crate::ConfigImportWarning;
 use crate::load::tree::{ComposeYamlNode, ComposeYamlValue, string_list};
-
-/// Keys of a Compose service that need no warning, because other import code handles them or vagga does not
-/// need them.
-const IMPLICIT_KEYS: [&str; 19] = [
-    "annotations",
-    "attach",
-    "container_name",
-    "depends_on",
-    "develop",
-    "expose",
-    "hostname",
-    "init",
-    "links",
-    "networks",
-    "platform",
-    "profiles",
-    "pull_policy",
-    "stdin_open",
-    "stop_grace_period",
-    "tty",
-    "image",
-    "healthcheck",
-    "user",
-];
-
-/// Keys of a Compose service that are converted to vagga configuration.
-const CONVERTED_KEYS: [&str; 24] = [
-    "build",
-    "command",
-    "configs",
-    "dns",
-    "dns_opt",
-    "dns_search",
-    "entrypoint",
-    "env_file",
-    "environment",
-    "extra_hosts",
-    "network_mode",
-    "ports",
-    "read_only",
-    "restart",
-    "secrets",
-    "shm_size",
-    "stop_signal",
-    "tmpfs",
-    "ulimits",
-    "volumes",
-    "working_dir",
-    "deploy",
-    "extends",
-    "scale",
-];
 
 /// Keys and options that only production reads. `declarations` in the planner checks the access rules in labels.
 const PRODUCTION_KEYS: [&str; 5] = ["build.pull", "cpus", "labels", "mem_limit", "pids_limit"];
@@ -72,14 +21,6 @@ const HARMLESS_PREFIXES: &[&str] = &[
     "configs.", "secrets.", "volumes.bind.", "volumes.tmpfs.", "networks.driver", "networks.enable_", "networks.ipam",
 ];
 
-#[derive(Debug)]
-pub struct UnsupportedKeys {
-    /// The differences from Docker Compose in development.
-    pub development_notes: Vec<ConfigImportWarning>,
-    /// The settings that production does not support, and that the deploy file must accept.
-    pub refused_in_production: Vec<RefusedSetting>,
-}
-
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RefusedSetting {
     /// A key such as `cap_add`, or an option such as `build.no_cache`.
@@ -89,14 +30,17 @@ pub struct RefusedSetting {
     pub location: String,
 }
 
-impl UnsupportedKeys {
-    pub(super) fn read(source: &ModelSource, item: &ComposeYamlNode) -> UnsupportedKeys {
-        let options = ignored_keys::find(source, item);
-        UnsupportedKeys {
-            development_notes: development_keys::notes(source, item, &options),
-            refused_in_production: refused_settings(source, item, &options),
-        }
-    }
+/// Adds the unsupported keys and options of the service `item` to `differences`.
+pub(super) fn find_unsupported(
+    source: &ModelSource,
+    item: &ComposeYamlNode,
+    differences: &mut ServiceDifferences,
+) {
+    let options = ignored_keys::find(source, item);
+    differences
+        .development
+        .extend(development_keys::notes(source, item, &options));
+    differences.refused_in_production = refused_settings(source, item, &options);
 }
 
 /// `options` are the ignored options of the service `item`.
@@ -155,7 +99,7 @@ fn refused_settings(
 }
 
 pub(super) fn is_supported(key: &str) -> bool {
-    CONVERTED_KEYS.contains(&key) || IMPLICIT_KEYS.contains(&key) || key.starts_with("x-")
+    SUPPORTED_SERVICE_KEYS.split_whitespace().any(|name| name == key) || key.starts_with("x-")
 }
 
 fn is_refused(key: &str, value: &ComposeYamlNode) -> bool {

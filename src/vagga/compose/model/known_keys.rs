@@ -10,6 +10,22 @@ use super::mounts::MountKind;
 use crate::load::paths::DEFAULT_CONTEXT_KEY;
 use crate::load::tree::ComposeYamlNode;
 
+const SERVICE_PATH: &str = "services.*";
+
+/// The keys of a service that vagga reads, or does not need.
+pub(super) const SUPPORTED_SERVICE_KEYS: &str = "annotations attach build command configs container_name depends_on deploy develop dns dns_opt dns_search \
+     entrypoint env_file environment expose extends extra_hosts healthcheck hostname image init links \
+     network_mode networks platform ports profiles pull_policy read_only restart scale secrets shm_size \
+     stdin_open stop_grace_period stop_signal tmpfs tty ulimits user volumes working_dir";
+
+/// [`super::keys`] reports these keys of a service, unless it finds their value supported.
+const OTHER_SERVICE_KEYS: &str = "blkio_config cap_add cap_drop cgroup cgroup_parent cpu_count cpu_percent cpu_period cpu_quota \
+     cpu_rt_period cpu_rt_runtime cpu_shares cpus cpuset credential_spec device_cgroup_rules devices \
+     domainname external_links gpus group_add ipc isolation label_file labels logging mac_address mem_limit \
+     mem_reservation mem_swappiness memswap_limit models oom_kill_disable oom_score_adj pid pids_limit \
+     post_start pre_start pre_stop privileged provider pull_refresh_after runtime security_opt storage_opt \
+     sysctls use_api_socket userns_mode uts volumes_from";
+
 /// The keys of each mapping, by its path. `*` stands for a name that the user chooses, and a list has the path of its
 /// elements. A mapping that is not listed can have any keys.
 const KEYS_BY_PATH: &[(&str, &str)] = &[
@@ -17,18 +33,7 @@ const KEYS_BY_PATH: &[(&str, &str)] = &[
         "",
         "configs include models name networks secrets services version volumes",
     ),
-    (
-        "services.*",
-        "annotations attach blkio_config build cap_add cap_drop cgroup cgroup_parent command configs container_name \
-         cpu_count cpu_percent cpu_period cpu_quota cpu_rt_period cpu_rt_runtime cpu_shares cpus cpuset \
-         credential_spec depends_on deploy develop device_cgroup_rules devices dns dns_opt dns_search domainname \
-         entrypoint env_file environment expose extends external_links extra_hosts gpus group_add healthcheck \
-         hostname image init ipc isolation label_file labels links logging mac_address mem_limit mem_reservation \
-         mem_swappiness memswap_limit models network_mode networks oom_kill_disable oom_score_adj pid pids_limit \
-         platform ports post_start pre_start pre_stop privileged profiles provider pull_policy pull_refresh_after \
-         read_only restart runtime scale secrets security_opt shm_size stdin_open stop_grace_period stop_signal \
-         storage_opt sysctls tmpfs tty ulimits use_api_socket user userns_mode uts volumes volumes_from working_dir",
-    ),
+    (SERVICE_PATH, OTHER_SERVICE_KEYS),
     (
         "services.*.build",
         "additional_contexts args cache_from cache_to context dockerfile dockerfile_inline entitlements extra_hosts \
@@ -85,7 +90,12 @@ const KEYS_BY_PATH: &[(&str, &str)] = &[
 pub(super) fn check(document: &ComposeYamlNode) -> Result<(), String> {
     let mut lines = Vec::new();
     for (path, keys) in KEYS_BY_PATH {
-        let known = || keys.split_whitespace();
+        let supported = if *path == SERVICE_PATH {
+            SUPPORTED_SERVICE_KEYS
+        } else {
+            ""
+        };
+        let known = || supported.split_whitespace().chain(keys.split_whitespace());
         for (key, value) in mappings_at(document, path)
             .into_iter()
             .flat_map(ComposeYamlNode::entries)
@@ -100,7 +110,7 @@ pub(super) fn check(document: &ComposeYamlNode) -> Result<(), String> {
             lines.push(format!("{}: unknown key {key:?}; {hint}", value.location));
         }
     }
-    for service in mappings_at(document, "services.*") {
+    for service in mappings_at(document, SERVICE_PATH) {
         for (name, _, entry) in service.get_pairs("networks") {
             if name != "default"
                 && document
@@ -146,9 +156,6 @@ pub(super) fn check_references(
                 ));
             }
         }
-        let location = service
-            .key_location("depends_on")
-            .or(service.key_location("links"));
         for dependency in service
             .dependencies
             .iter()
@@ -156,7 +163,7 @@ pub(super) fn check_references(
         {
             lines.push(format!(
                 "{}: undefined service {:?}; correct or remove this dependency",
-                location.unwrap_or(&service.location),
+                service.dependencies_location(),
                 dependency.service
             ));
         }

@@ -2,81 +2,78 @@
 
 use std::collections::BTreeMap;
 
-use crate::ConfigImportWarning;
+use common::lithos_config::rlimits::RlimitConfig;
+use common::service::ProductionSettings;
+
+use super::spec::SpecReader;
+use crate::Checked;
 use crate::load::tree::ComposeYamlNode;
 
 /// Docker refuses a lower memory limit.
 const MIN_MEMORY_BYTES: f64 = 6.0 * 1024.0 * 1024.0;
 
-#[derive(Debug, Default)]
-pub struct ResourceLimits {
-    pub replicas: Option<u32>,
-    pub memory_bytes: Option<u64>,
-    /// The CPU limit in percent of one core.
-    pub cpu_percent: Option<u64>,
-    pub pids: Option<u64>,
-    /// The soft and hard limit by name. A value of -1 is unlimited.
-    pub ulimits: BTreeMap<String, [i64; 2]>,
-    pub invalid_values: Vec<ConfigImportWarning>,
-    /// The entries of `invalid_values` that also matter in development.
-    pub invalid_ulimits: Vec<ConfigImportWarning>,
+pub(super) fn read_replicas(item: &ComposeYamlNode) -> Option<Checked<u32>> {
+    let value = item.get_nested("deploy.replicas").or(item.get("scale"))?;
+    Some(parse(value, "a number of replicas", |text| text.parse().ok()))
 }
 
-impl ResourceLimits {
-    pub(super) fn read(item: &ComposeYamlNode) -> ResourceLimits {
-        let limit = |key, short_key| {
-            item.get_nested(&format!("deploy.resources.limits.{key}"))
-                .or(item.get(short_key))
+impl SpecReader<'_> {
+    pub fn production_settings(&mut self) -> ProductionSettings {
+        let item = self.item;
+        let invalid_values = &mut self.differences.invalid_values;
+        invalid_values.extend(read_replicas(item).and_then(Result::err));
+        let mut limit = |key, short_key, expected, parse_text: fn(&str) -> Option<f64>| {
+            let value = item
+                .get_nested(&format!("deploy.resources.limits.{key}"))
+                .or(item.get(short_key))?;
+            parse(value, expected, parse_text)
+                .map_err(|warning| invalid_values.push(warning))
+                .ok()
         };
-        let mut limits = ResourceLimits::default();
-        let replicas = item.get_nested("deploy.replicas").or(item.get("scale"));
-        limits.replicas = limits.parse(replicas, "a number of replicas", |text| text.parse().ok());
-        let memory = limits.parse(
-            limit("memory", "mem_limit"),
+        let memory = limit(
+            "memory",
+            "mem_limit",
             "a memory limit of at least 6m",
             parse_memory,
         );
-        let cpus = limits.parse(limit("cpus", "cpus"), "a number of CPUs such as 0.5", |text| {
-            text.parse::<f64>().ok()
-        });
-        let pids = limits.parse(limit("pids", "pids_limit"), "a number of processes", |text| {
+        let cpus = limit("cpus", "cpus", "a number of CPUs such as 0.5", |text| {
             text.parse().ok()
         });
-        limits.memory_bytes = memory.and_then(positive);
-        limits.cpu_percent = cpus.and_then(|cpus| positive(cpus * 100.0));
-        limits.pids = pids.and_then(positive);
-        let other_count = limits.invalid_values.len();
-        for (name, value) in item.get_entries("ulimits") {
-            let pair = ["soft", "hard"].map(|key| {
-                limits.parse(
-                    value.get(key).or(Some(value)),
-                    "a number, or `soft` and `hard`",
-                    |text| text.parse().ok(),
-                )
-            });
-            if let [Some(soft), Some(hard)] = pair {
-                limits.ulimits.insert(name.clone(), [soft, hard]);
-            }
+        let pids = limit("pids", "pids_limit", "a number of processes", |text| {
+            text.parse().ok()
+        });
+        ProductionSettings {
+            memory_bytes: memory.and_then(positive),
+            cpu_percent: cpus.and_then(|cpus| positive(cpus * 100.0)),
+            pids_limit: pids.and_then(positive),
+            has_read_only_root: item.has_flag("read_only"),
+            ..ProductionSettings::default()
         }
-        limits.invalid_ulimits = limits.invalid_values[other_count..].to_vec();
-        limits
     }
 
-    /// Parses `value`, and records an invalid one. `expected` describes a valid value.
-    fn parse<T>(
-        &mut self,
-        value: Option<&ComposeYamlNode>,
-        expected: &str,
-        parse: impl Fn(&str) -> Option<T>,
-    ) -> Option<T> {
-        let value = value?;
-        let parsed = value.text().map(str::trim).and_then(parse);
-        if parsed.is_none() {
-            self.invalid_values
-                .push(value.warning(format!("expected {expected}")));
+    pub fn ulimits(&mut self) -> BTreeMap<String, RlimitConfig> {
+        let mut limits = BTreeMap::new();
+        for (name, value) in self.item.get_entries("ulimits") {
+            let [soft, hard] = ["soft", "hard"].map(|key| {
+                let limit = parse(
+                    value.get(key).unwrap_or(value),
+                    "a number, or `soft` and `hard`",
+                    |text| text.parse().ok().filter(|limit| *limit >= -1),
+                );
+                self.differences.restriction(limit)
+            });
+            if let (Some(soft), Some(hard)) = (soft, hard) {
+                limits.insert(name.clone(), RlimitConfig { soft, hard });
+            }
         }
-        parsed
+        limits
     }
+}
+
+/// `expected` describes a valid value.
+fn parse<T>(value: &ComposeYamlNode, expected: &str, parse: impl Fn(&str) -> Option<T>) -> Checked<T> {
+    let parsed = value.text().map(str::trim).and_then(parse);
+    parsed.ok_or_else(|| value.warning(format!("expected {expected}")))
 }
 
 /// A limit of 0 or -1 means unlimited.

@@ -1,24 +1,28 @@
 //! The typed model of a Compose project: merged, interpolated, and with source locations.
 //!
-//! An invalid value does not fail the whole project. The model keeps it as the error of a [`Checked`](crate::Checked)
-//! value, so that only the commands that need the service refuse it. A location has the form
-//! `FILE:LINE`.
+//! Most invalid values do not fail the whole project. A service keeps them among its `differences`, so that only the
+//! commands that need the service refuse it. A location has the form `FILE:LINE`.
 
 pub mod build;
 mod development_keys;
+pub mod differences;
 pub mod environment;
-pub mod healthcheck;
+mod healthcheck;
+mod host_ports;
 mod ignored_keys;
+mod image_references;
 pub mod keys;
 mod known_keys;
 pub mod limits;
 pub mod mounts;
-pub mod network;
+mod network;
 pub mod ports;
-pub mod privileges;
+mod privileges;
 pub mod secrets;
 mod service;
+pub(crate) mod spec;
 pub mod usage;
+mod volumes;
 pub mod watch;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,7 +30,9 @@ use std::rc::Rc;
 
 use sys::path::ConfinedRootDir;
 
+use self::host_ports::HostPorts;
 pub use self::service::{ComposeService, Dependency, Label};
+use self::spec::SpecReader;
 use self::usage::VariableUse;
 use crate::files::find_template;
 use crate::load::paths::join;
@@ -34,7 +40,7 @@ use crate::load::tree::ComposeYamlNode;
 use crate::variables::{ComposeHostInputs, DotenvReference, InterpolationContext, InterpolationScope};
 use crate::{ConfigImportWarning, load};
 
-/// The translation compares each service with all others. One network has addresses for far fewer services.
+/// The reader compares each service with all others. One network has addresses for far fewer services.
 const MAX_SERVICES: usize = 500;
 
 /// A Compose project. The default value stands for a project without Compose files.
@@ -53,6 +59,8 @@ pub struct ComposeProject {
     pub services: BTreeMap<String, Rc<ComposeService>>,
     /// The volumes that are declared as `external`. `vagga down -v` keeps them.
     pub external_volume_names: Vec<String>,
+    /// The host ports that vagga has chosen. A free port replaces one that is in use.
+    pub movable_ports: BTreeSet<u16>,
     /// The files of the top-level `secrets`.
     pub secret_files: Vec<String>,
     /// The path of the project's `.env`, which need not exist.
@@ -138,11 +146,15 @@ impl ComposeProject {
             project_name: &name,
             active_profiles: variables.list("COMPOSE_PROFILES", ","),
         };
-        let mut services = BTreeMap::new();
+        let mut services = Vec::new();
         for (index, (name, item)) in document.get_entries("services").iter().enumerate() {
-            let service = ComposeService::read(&source, index, name, item)?;
-            services.insert(name.clone(), Rc::new(service));
+            services.push(ComposeService::read(&source, index, name, item)?);
         }
+        let movable_ports = read_specs(&source, &mut services);
+        let services = services
+            .into_iter()
+            .map(|service| (service.name.clone(), Rc::new(service)))
+            .collect();
         known_keys::check_references(&document, &services)?;
         let first = files.first().map_or("", String::as_str);
         notes.extend(missing_dotenv_warning(root, first, &context.host));
@@ -156,6 +168,7 @@ impl ComposeProject {
             has_directory_name,
             has_requested_name: requested_name.is_some_and(|name| !name.is_empty()),
             services,
+            movable_ports,
             external_volume_names: external.map(|(name, _)| name.clone()).collect(),
             secret_files: secrets
                 .filter_map(|(_, secret)| join("", secret.get_text("file")?))
@@ -177,6 +190,18 @@ impl ComposeProject {
         let mut services = Vec::from_iter(self.services.values().map(Rc::as_ref));
         services.sort_by_key(|service| service.index);
         services
+    }
+
+    /// Fails if vagga can run none of the services.
+    pub fn check_runnable(&self) -> Result<(), String> {
+        let reasons = self
+            .services_in_order()
+            .into_iter()
+            .map(ComposeService::skip_reason);
+        match Option::<Vec<_>>::from_iter(reasons).as_deref() {
+            Some([first, ..]) => Err(format!("no service can be imported: {}", first.to_line())),
+            _ => Ok(()),
+        }
     }
 
     /// Returns every reference to a variable.
@@ -209,6 +234,28 @@ impl ComposeProject {
             format!("the output can contain your values of {names}; do not publish it if they are secrets")
         })
     }
+}
+
+/// Gives each service that vagga can run its spec. Returns the value of [`ComposeProject::movable_ports`].
+fn read_specs(source: &ModelSource, services: &mut [ComposeService]) -> BTreeSet<u16> {
+    let mut host_ports = HostPorts::new(services, source.variables.context.host.first_unprivileged_port);
+    let has_separated_services = network::has_separated_services(services);
+    for index in 0..services.len() {
+        let service = &services[index];
+        if service.skip_reason().is_none() {
+            let reader = SpecReader {
+                source,
+                services,
+                service,
+                item: &service.definition,
+                host_ports: &mut host_ports,
+                has_separated_services,
+                differences: Default::default(),
+            };
+            (services[index].spec, services[index].differences) = reader.read();
+        }
+    }
+    host_ports.movable
 }
 
 /// Returns a warning if the Compose file `first` has only a template of `.env` beside it.

@@ -33,6 +33,7 @@ pub struct ComposeMount {
     /// Whether `nocopy` keeps the image's files out of a new volume.
     pub starts_empty: bool,
     pub subpath: Option<String>,
+    pub tmpfs_size: Option<String>,
     /// The top-level definition of a named volume.
     pub volume: VolumeDefinition,
 }
@@ -191,6 +192,7 @@ fn parse_short_syntax(entry: &ComposeYamlNode, text: &str) -> Option<ComposeMoun
         is_read_only: mode.split(',').any(|word| word == "ro"),
         starts_empty: mode.contains("nocopy"),
         subpath: None,
+        tmpfs_size: None,
         volume: VolumeDefinition::default(),
     })
 }
@@ -213,6 +215,7 @@ fn parse_long_syntax(entry: &ComposeYamlNode) -> Option<ComposeMount> {
         subpath: entry
             .get("volume")
             .and_then(|volume| volume.get_string("subpath")),
+        tmpfs_size: entry.get("tmpfs").and_then(|tmpfs| tmpfs.get_string("size")),
         volume: VolumeDefinition::default(),
     })
 }

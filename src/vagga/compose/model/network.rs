@@ -1,83 +1,155 @@
-//! The network settings of a Compose service, apart from its ports.
+//! The address and the host names of a Compose service. Each service gets its own network namespace, so services can
+//! reach each other by name and listen on the same ports.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use common::application::process::are_separated;
+use common::service::ServiceNetworkConfig;
 use vagga_base::hostname::{HOST_GATEWAY, is_hostname};
 
+use super::ComposeService;
 use super::mounts::is_external;
-use crate::Checked;
+use super::spec::SpecReader;
 use crate::load::tree::{ComposeYamlNode, string_list};
+use crate::{Checked, ConfigImportWarning};
 
-#[derive(Debug)]
-pub struct ServiceNetwork {
-    /// The value of `network_mode`.
-    pub mode: Option<String>,
-    /// The networks that the service joins. With `network_mode: none`, it has one to itself. The list is empty for the
-    /// network of the host or of another container.
-    pub networks: Vec<String>,
-    /// Whether none of `networks` has outbound access.
-    pub is_internal: bool,
-    /// The `external` ones among `networks`.
-    pub external_networks: Vec<String>,
-    pub hostname: Option<String>,
-    /// The aliases in all networks, and the `container_name`.
-    pub aliases: Vec<String>,
-    /// The service and the alias of each entry of `links` that has an alias.
-    pub link_aliases: Vec<(String, String)>,
-    /// The host name and the address of each entry of `extra_hosts`.
-    pub extra_hosts: Vec<Checked<(String, String)>>,
-    pub dns: Vec<String>,
-    pub dns_search: Vec<String>,
-    pub dns_opt: Vec<String>,
-}
-
-impl ServiceNetwork {
-    pub(super) fn read(document: &ComposeYamlNode, service: &str, item: &ComposeYamlNode) -> ServiceNetwork {
+impl SpecReader<'_> {
+    /// Returns `None` for the host's network.
+    pub fn network(&mut self) -> Option<ServiceNetworkConfig> {
+        let item = self.item;
+        let service = self.service;
         let mode = item.get_text("network_mode");
-        let networks = match mode {
-            None | Some("bridge" | "default") => joined_networks(document, item),
-            Some("none") => vec![format!("none:{service}")],
-            Some(_) => Vec::new(),
-        };
+        let mode_location = service.key_location("network_mode").unwrap_or_default();
+        let ip = format!("172.23.0.{}", service.index + 2);
+        let hosts = self.host_names(&ip);
+        match mode {
+            Some("host") => {
+                if self.services.len() > 1 {
+                    let text = "network_mode: from the host network, reach the other services at 127.0.0.1 through their `ports`";
+                    self.note(ConfigImportWarning::new(mode_location, text).harmless());
+                }
+                return None;
+            }
+            Some("bridge" | "default" | "none") | None => {}
+            Some(other) => {
+                let text =
+                    format!("network_mode: {other} is not supported; the service gets its own address");
+                self.note(ConfigImportWarning::new(mode_location, text).unsupported("network_mode", None));
+            }
+        }
+        for name in &service.external_networks {
+            let location = service.key_location("networks").unwrap_or(&service.location);
+            let text = format!(
+                "networks: {name} has only this project's services; to reach a service of another project, publish its \
+                 port and connect to host.docker.internal:PORT"
+            );
+            self.note(ConfigImportWarning::new(location, text).unsupported("networks", Some(name)));
+        }
+        let document = self.source.document;
         let is_internal =
             |key: &String| definition(document, key).is_some_and(|network| network.has_flag("internal"));
-        let external = networks
-            .iter()
-            .filter(|key| definition(document, key).is_some_and(is_external));
-        let options = item.get_entries("networks").iter();
-        let aliases = options.flat_map(|(_, network)| string_list(network.get("aliases")));
-        let links = string_list(item.get("links"));
-        let links = links.iter().filter_map(|link| link.split_once(':'));
-        // An unset variable leaves an empty entry.
-        let words = |key| {
-            Vec::from_iter(
-                string_list(item.get(key))
-                    .join(" ")
-                    .split_whitespace()
-                    .map(String::from),
-            )
-        };
-        ServiceNetwork {
-            mode: mode.map(String::from),
-            is_internal: mode == Some("none") || !networks.is_empty() && networks.iter().all(is_internal),
-            external_networks: external.cloned().collect(),
-            networks,
+        let networks = &service.networks;
+        let mut network = ServiceNetworkConfig {
+            ip,
             hostname: item.get_string("hostname").filter(|name| !name.is_empty()),
-            aliases: aliases.chain(string_list(item.get("container_name"))).collect(),
-            link_aliases: links
-                .map(|(service, alias)| (service.into(), alias.into()))
-                .collect(),
-            extra_hosts: read_extra_hosts(item),
-            dns: words("dns"),
-            dns_search: words("dns_search"),
-            dns_opt: words("dns_opt"),
+            hosts,
+            networks: if self.has_separated_services {
+                networks.clone()
+            } else {
+                Vec::new()
+            },
+            internal: mode == Some("none") || !networks.is_empty() && networks.iter().all(is_internal),
+            dns: self.name_servers(),
+            dns_search: read_words(item, "dns_search"),
+            dns_opt: read_words(item, "dns_opt"),
+            ..ServiceNetworkConfig::default()
+        };
+        for entry in &service.ports {
+            self.host_ports
+                .publish(entry, &mut network, &mut self.differences.development);
         }
+        Some(network)
     }
 
-    pub fn uses_host_network(&self) -> bool {
-        self.mode.as_deref() == Some("host")
+    /// Returns the addresses of the service's extra hosts, and its own address `ip` under each of its aliases.
+    fn host_names(&mut self, ip: &str) -> BTreeMap<String, String> {
+        let name = &self.service.name;
+        let extra_hosts = read_extra_hosts(self.item).into_iter();
+        let mut hosts = BTreeMap::from_iter(extra_hosts.filter_map(|host| self.differences.input(host)));
+        // Every service has this name already.
+        hosts.retain(|name, address| name != "host.docker.internal" || address != HOST_GATEWAY);
+        let links = self
+            .services
+            .iter()
+            .flat_map(|other| other.definition.get_list("links"));
+        let link_aliases = links.filter_map(|link| link.text()?.strip_prefix(name)?.strip_prefix(':'));
+        let networks = self.item.get_entries("networks").iter();
+        let own_aliases = networks.flat_map(|(_, network)| network.get_list("aliases"));
+        let own_aliases = own_aliases.chain(self.item.get("container_name"));
+        for alias in link_aliases.chain(own_aliases.filter_map(ComposeYamlNode::text)) {
+            if alias != name && is_hostname(alias) {
+                hosts.insert(alias.into(), ip.into());
+            }
+        }
+        hosts
     }
+
+    fn name_servers(&mut self) -> Vec<IpAddr> {
+        let location = self.service.key_location("dns").unwrap_or_default();
+        let parse = |text: String| {
+            let invalid = format!("dns: {text:?} is not an IP address, such as 10.0.0.1");
+            text.parse()
+                .map_err(|_| ConfigImportWarning::new(location, invalid))
+        };
+        let servers = read_words(self.item, "dns").into_iter().map(parse);
+        servers
+            .filter_map(|server| self.differences.require(server))
+            .collect()
+    }
+}
+
+impl ComposeService {
+    /// Returns the names that `extra_hosts` maps to `host-gateway`.
+    pub fn gateway_names(&self) -> impl Iterator<Item = String> {
+        let hosts = read_extra_hosts(&self.definition).into_iter().flatten();
+        hosts
+            .filter(|(_, address)| address == HOST_GATEWAY)
+            .map(|(name, _)| name)
+    }
+}
+
+/// Returns the value of [`ComposeService::networks`].
+pub(super) fn read_networks(
+    document: &ComposeYamlNode,
+    service: &str,
+    item: &ComposeYamlNode,
+) -> Vec<String> {
+    match item.get_text("network_mode") {
+        None | Some("bridge" | "default") => joined_networks(document, item),
+        Some("none") => vec![format!("none:{service}")],
+        Some(_) => Vec::new(),
+    }
+}
+
+pub(super) fn external_networks(document: &ComposeYamlNode, networks: &[String]) -> Vec<String> {
+    let external = networks
+        .iter()
+        .filter(|key| definition(document, key).is_some_and(is_external));
+    external.cloned().collect()
+}
+
+pub(super) fn has_separated_services(services: &[ComposeService]) -> bool {
+    let memberships = BTreeSet::from_iter(services.iter().map(|service| &service.networks));
+    memberships
+        .iter()
+        .any(|first| memberships.iter().any(|second| are_separated(first, second)))
+}
+
+/// An unset variable leaves an empty entry, which is no word.
+fn read_words(item: &ComposeYamlNode, key: &str) -> Vec<String> {
+    let text = string_list(item.get(key)).join(" ");
+    text.split_whitespace().map(String::from).collect()
 }
 
 fn read_extra_hosts(item: &ComposeYamlNode) -> Vec<Checked<(String, String)>> {

@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use common::container::sysctl::SysctlNamespace;
+use common::service::ServicePrivileges;
 use sys::capability::CapabilitySet;
 
-use crate::ConfigImportWarning;
+use super::spec::SpecReader;
 use crate::load::tree::{ComposeYamlNode, string_list};
 
 #[rustfmt::skip]
@@ -15,66 +16,65 @@ const DOCKER_CAPABILITIES: [&str; 14] = [
 ];
 const ALL_CAPABILITIES: &str = "all";
 
-#[derive(Debug, Default)]
-pub struct ServicePrivileges {
-    /// The capabilities that the service has under Docker, or `None` if it drops none.
-    pub capabilities: Option<BTreeSet<String>>,
-    pub sysctls: BTreeMap<String, String>,
-    pub forbids_new_privileges: bool,
-    pub invalid_values: Vec<ConfigImportWarning>,
-}
-
-impl ServicePrivileges {
-    pub(super) fn read(item: &ComposeYamlNode) -> ServicePrivileges {
-        let mut privileges = ServicePrivileges {
-            forbids_new_privileges: item
+impl SpecReader<'_> {
+    pub fn privileges(&mut self) -> ServicePrivileges {
+        ServicePrivileges {
+            capabilities: self.capabilities(),
+            sysctls: self.sysctls(),
+            no_new_privileges: self
+                .item
                 .get_list("security_opt")
                 .into_iter()
                 .any(forbids_new_privileges),
-            ..ServicePrivileges::default()
-        };
-        let dropped = privileges.read_capabilities(item, "cap_drop");
-        let mut added = privileges.read_capabilities(item, "cap_add");
-        if !dropped.is_empty() {
-            let adds_all = added.remove(ALL_CAPABILITIES);
-            let keeps_defaults = adds_all || !dropped.contains(ALL_CAPABILITIES);
+            ulimits: self.ulimits(),
+        }
+    }
+
+    /// Returns the capabilities that the service has under Docker, or `None` if it drops none.
+    fn capabilities(&mut self) -> Option<Vec<String>> {
+        let dropped = self.capability_names("cap_drop");
+        let mut kept = self.capability_names("cap_add");
+        if dropped.is_empty() {
+            return None;
+        }
+        if kept.remove(ALL_CAPABILITIES) || !dropped.contains(ALL_CAPABILITIES) {
             let defaults = DOCKER_CAPABILITIES
                 .into_iter()
-                .filter(|name| keeps_defaults && !dropped.contains(*name));
-            privileges.capabilities = Some(defaults.map(String::from).chain(added).collect());
+                .filter(|name| !dropped.contains(*name));
+            kept.extend(defaults.map(String::from));
         }
-        for (name, value, entry) in item.get_pairs("sysctls") {
-            let reason = match (SysctlNamespace::of(&name), value) {
-                (Err(reason), _) => reason,
-                (_, None) => "has no value".into(),
-                (Ok(SysctlNamespace::Network), _) if item.get_text("network_mode") == Some("host") => {
-                    "would change the host's network".into()
-                }
-                (Ok(_), Some(value)) => {
-                    privileges.sysctls.insert(name, value);
-                    continue;
-                }
-            };
-            privileges
-                .invalid_values
-                .push(entry.warning(format!("sysctls: {name} {reason}")));
-        }
-        privileges
+        Some(kept.into_iter().collect())
     }
 
     /// Returns the valid names under `key`, in lower case and without the prefix `CAP_`.
-    fn read_capabilities(&mut self, item: &ComposeYamlNode, key: &str) -> BTreeSet<String> {
+    fn capability_names(&mut self, key: &str) -> BTreeSet<String> {
         let mut names = BTreeSet::new();
-        for entry in item.get_list(key) {
+        for entry in self.item.get_list(key) {
             let text = entry.text().unwrap_or_default().to_lowercase();
-            match CapabilitySet::from_names([&text]) {
-                Err(reason) if text != ALL_CAPABILITIES => self
-                    .invalid_values
-                    .push(entry.warning(format!("{key}: {reason}"))),
-                _ => drop(names.insert(text.trim_start_matches("cap_").into())),
-            }
+            let name = match CapabilitySet::from_names([&text]) {
+                Err(reason) if text != ALL_CAPABILITIES => Err(entry.warning(format!("{key}: {reason}"))),
+                _ => Ok(text.trim_start_matches("cap_").into()),
+            };
+            names.extend(self.differences.restriction(name));
         }
         names
+    }
+
+    fn sysctls(&mut self) -> BTreeMap<String, String> {
+        let mut sysctls = BTreeMap::new();
+        for (name, value, entry) in self.item.get_pairs("sysctls") {
+            let value = match (SysctlNamespace::of(&name), value) {
+                (Err(reason), _) => Err(reason),
+                (_, None) => Err("has no value".into()),
+                (Ok(SysctlNamespace::Network), _) if self.item.get_text("network_mode") == Some("host") => {
+                    Err("would change the host's network".into())
+                }
+                (Ok(_), Some(value)) => Ok(value),
+            };
+            let value = value.map_err(|reason| entry.warning(format!("sysctls: {name} {reason}")));
+            sysctls.extend(self.differences.restriction(value).map(|value| (name, value)));
+        }
+        sysctls
     }
 }
 

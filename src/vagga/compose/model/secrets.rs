@@ -2,6 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
+use vagga_base::build_secret::BuildSecretSource;
+
 use super::ModelSource;
 use crate::Checked;
 use crate::load::paths::{join, project_relative};
@@ -22,18 +24,6 @@ pub struct MountedFile {
 pub enum FileContent {
     ProjectFile(PathBuf),
     Text(String),
-}
-
-#[derive(Debug)]
-pub struct BuildSecret {
-    pub id: String,
-    pub source: BuildSecretSource,
-}
-
-#[derive(Debug)]
-pub enum BuildSecretSource {
-    Variable(String),
-    ProjectFile(String),
 }
 
 impl MountedFile {
@@ -67,21 +57,22 @@ impl MountedFile {
     }
 }
 
-impl BuildSecret {
-    pub(super) fn read(source: &ModelSource, entry: &ComposeYamlNode) -> Checked<BuildSecret> {
-        let name = definition_name(entry);
-        let get = |key| source.document.get("secrets")?.get(name)?.get_text(key);
-        let source = match (get("environment"), get("file").and_then(|file| join("", file))) {
-            (Some(variable), _) => BuildSecretSource::Variable(variable.into()),
-            (_, Some(file)) => BuildSecretSource::ProjectFile(file),
-            _ => {
-                let text = format!("build: the secret {name} needs `environment` or a `file` in the project");
-                return Err(entry.warning(text).unsupported("build.secrets", Some(name)));
-            }
-        };
-        let id = entry.get_text("target").unwrap_or(name).into();
-        Ok(BuildSecret { id, source })
-    }
+/// Returns the ID and the source of an entry of `build.secrets`.
+pub(super) fn read_build_secret(
+    source: &ModelSource,
+    entry: &ComposeYamlNode,
+) -> Checked<(String, BuildSecretSource)> {
+    let name = definition_name(entry);
+    let get = |key| source.document.get("secrets")?.get(name)?.get_text(key);
+    let source = match (get("environment"), get("file").and_then(|file| join("", file))) {
+        (Some(variable), _) => BuildSecretSource::Env(variable.into()),
+        (_, Some(file)) => BuildSecretSource::File(file.into()),
+        _ => {
+            let text = format!("build: the secret {name} needs `environment` or a `file` in the project");
+            return Err(entry.warning(text).unsupported("build.secrets", Some(name)));
+        }
+    };
+    Ok((entry.get_text("target").unwrap_or(name).into(), source))
 }
 
 /// Returns the name of the top-level secret or config that `entry` refers to.

@@ -1,35 +1,36 @@
-//! One service of a Compose project.
+//! One service of a Compose project: its [`ServiceSpec`], and the facts that only Compose has.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::collections::BTreeSet;
+use std::path::Path;
 use std::rc::Rc;
-use std::time::Duration;
 
-use super::ModelSource;
+use common::service::{ServiceRestartPolicy, ServiceSpec};
+
 use super::build::{self, ComposeBuild, ImageSource};
+use super::differences::ServiceDifferences;
 use super::environment::ServiceEnvironment;
-use super::healthcheck::{ComposeHealthcheck, read_duration};
-use super::keys::UnsupportedKeys;
-use super::limits::ResourceLimits;
 use super::mounts::ComposeMount;
-use super::network::ServiceNetwork;
 use super::ports::PortEntry;
-use super::privileges::ServicePrivileges;
-use super::secrets::MountedFile;
+use super::secrets::{FileContent, MountedFile, SECRETS_DIR};
 use super::usage::{self, VariableUse};
-use super::watch::WatchRule;
-use crate::load::tree::{ComposeYamlNode, ComposeYamlValue, string_list};
-use crate::{Checked, ConfigImportWarning, words};
+use super::{ModelSource, limits, network, spec};
+use crate::load::tree::{ComposeYamlNode, string_list};
+use crate::{Checked, ConfigImportWarning};
 
 #[derive(Debug)]
 pub struct ComposeService {
     pub name: String,
+    /// A service with a [`Self::skip_reason`] has the default value here and in `differences`.
+    pub spec: ServiceSpec,
+    pub differences: ServiceDifferences,
+
     /// The position in the Compose file, which determines the service's IP address in development.
     pub index: usize,
     pub location: Rc<str>,
     pub profiles: Vec<String>,
     /// Whether the service has no profiles, or `COMPOSE_PROFILES` activates one of them.
     pub is_active: bool,
+    pub replicas: Option<u32>,
 
     pub image: Option<String>,
     pub build: Option<ComposeBuild>,
@@ -39,46 +40,29 @@ pub struct ComposeService {
     /// Whether `pull_policy` or `build.pull` asks for the current images of the tags.
     pub always_pulls: bool,
 
-    pub entrypoint: Option<Checked<Vec<String>>>,
-    pub command: Option<Checked<Vec<String>>>,
-    pub user: Option<String>,
-    pub working_dir: Option<String>,
+    /// The origin of each environment variable.
     pub environment: ServiceEnvironment,
     /// The references to variables, including those in the top-level definitions that affect the service.
     pub uses: Vec<VariableUse>,
 
-    pub network: ServiceNetwork,
+    /// The networks that the service joins. With `network_mode: none`, it has one to itself. The list is empty for the
+    /// network of the host or of another container.
+    pub(super) networks: Vec<String>,
+    /// The `external` ones among `networks`.
+    pub external_networks: Vec<String>,
+    /// The entries of `ports` as they are written. `spec` has the host ports that development has assigned.
     pub ports: Vec<PortEntry>,
     pub expose: Vec<PortEntry>,
     /// The entries of `labels` and `deploy.labels`.
     pub labels: Vec<Label>,
 
-    /// The entries of `volumes`.
+    /// The entries of `volumes` as they are written, including those outside the project.
     pub mounts: Vec<Checked<ComposeMount>>,
     /// The entries of `secrets` and `configs`.
-    pub files: Vec<Checked<MountedFile>>,
-    /// The mount points under `tmpfs`.
-    pub tmpfs: Vec<String>,
-    pub tmpfs_sizes: BTreeMap<PathBuf, String>,
-    pub shm_size: Option<String>,
-    pub has_read_only_root: bool,
-
-    /// The services under `depends_on` and `links`, sorted by name.
+    pub(super) files: Vec<Checked<MountedFile>>,
+    /// The services under `depends_on` and `links`, sorted by name, including those that do not run.
     pub dependencies: Vec<Dependency>,
-    pub healthcheck: Option<ComposeHealthcheck>,
-    /// The value of `restart`, or the condition of `deploy.restart_policy`.
-    pub restart: Option<String>,
-    /// The `N` of `on-failure:N`, or the `max_attempts` of `deploy.restart_policy`.
-    pub max_restarts: Option<String>,
-    pub stop_signal: Option<String>,
-    pub stop_grace_period: Option<Checked<Duration>>,
-    pub has_tty: bool,
-    pub keeps_stdin_open: bool,
-    pub watch: Vec<Checked<WatchRule>>,
 
-    pub limits: ResourceLimits,
-    pub privileges: ServicePrivileges,
-    pub unsupported: UnsupportedKeys,
     /// The service's mapping, for the locations of its keys, and for the keys that vagga only prints.
     pub(crate) definition: ComposeYamlNode,
 }
@@ -100,6 +84,7 @@ pub struct Label {
 }
 
 impl ComposeService {
+    /// Reads the service without its `spec`, which also depends on the other services.
     pub(super) fn read(
         source: &ModelSource,
         index: usize,
@@ -120,17 +105,17 @@ impl ComposeService {
                     .iter()
                     .any(|active| active == name || active == "*")
         };
-        let restart_policy = item.get_nested("deploy.restart_policy");
-        let restart_condition = restart_policy.map(|policy| policy.get_text("condition").unwrap_or("any"));
         let mounts = item.get_list("volumes").into_iter();
-        let watch_rules = item.get("develop").map(|develop| develop.get_list("watch"));
-        let tmpfs = string_list(item.get("tmpfs"));
+        let networks = network::read_networks(source.document, name, item);
         Ok(ComposeService {
             name: name.into(),
+            spec: ServiceSpec::default(),
+            differences: ServiceDifferences::default(),
             index,
             location: item.location.clone(),
             is_active: profiles.is_empty() || profiles.iter().any(is_activated),
             profiles,
+            replicas: limits::read_replicas(item).and_then(Result::ok),
             image: item.get_string("image"),
             build: ComposeBuild::read(source, item),
             image_source: build::image_source(source, name, item),
@@ -139,38 +124,16 @@ impl ComposeService {
                 .or_else(|| build::default_platform(source, item)),
             always_pulls: item.has_flag("build.pull")
                 || item.get_text("pull_policy").is_some_and(is_repeated_pull),
-            entrypoint: read_arguments(item, "entrypoint"),
-            command: read_arguments(item, "command"),
-            user: item.get_string("user"),
-            working_dir: item.get_string("working_dir"),
             uses,
             environment,
-            network: ServiceNetwork::read(source.document, name, item),
+            external_networks: network::external_networks(source.document, &networks),
+            networks,
             ports: item.get_list("ports").into_iter().map(PortEntry::read).collect(),
             expose: item.get_list("expose").into_iter().map(PortEntry::read).collect(),
             labels: read_labels(item),
             mounts: mounts.map(|entry| ComposeMount::read(source, entry)).collect(),
             files: MountedFile::read_all(source, item),
-            tmpfs: tmpfs
-                .iter()
-                .filter_map(|entry| entry.split(':').next())
-                .map(String::from)
-                .collect(),
-            tmpfs_sizes: read_tmpfs_sizes(item),
-            shm_size: item.get_string("shm_size"),
-            has_read_only_root: item.has_flag("read_only"),
             dependencies: read_dependencies(item),
-            healthcheck: item.get("healthcheck").map(ComposeHealthcheck::read),
-            restart: item.get_text("restart").or(restart_condition).map(String::from),
-            max_restarts: read_max_restarts(item),
-            stop_signal: item.get_string("stop_signal"),
-            stop_grace_period: read_duration(item, "stop_grace_period"),
-            has_tty: item.has_flag("tty"),
-            keeps_stdin_open: item.has_flag("stdin_open"),
-            watch: watch_rules.into_iter().flatten().map(WatchRule::read).collect(),
-            limits: ResourceLimits::read(item),
-            privileges: ServicePrivileges::read(item),
-            unsupported: UnsupportedKeys::read(source, item),
             definition: item.clone(),
         })
     }
@@ -193,50 +156,31 @@ impl ComposeService {
         }
     }
 
-    /// Returns the files, commands and values that the service declares, but would run without.
-    pub fn dropped_inputs(&self) -> Vec<ConfigImportWarning> {
-        fn errors<'a, T: 'a>(values: impl IntoIterator<Item = &'a Checked<T>>) -> Vec<ConfigImportWarning> {
-            values
-                .into_iter()
-                .filter_map(|value| value.as_ref().err().cloned())
-                .collect()
-        }
-        let mut dropped = Vec::from_iter(self.definition.get("extends").map(build::missing_base));
-        dropped.extend(errors(self.entrypoint.iter().chain(&self.command)));
-        dropped.extend(errors(&self.files));
-        dropped.extend(errors(self.healthcheck.iter().flat_map(|check| &check.test)));
-        dropped.extend(self.environment.unread_files.clone());
-        dropped.extend(errors(&self.network.extra_hosts));
-        dropped.extend(errors(&self.stop_grace_period));
-        if let Some(check) = &self.healthcheck {
-            let durations = [
-                &check.interval,
-                &check.timeout,
-                &check.start_period,
-                &check.start_interval,
-            ];
-            dropped.extend(errors(durations.into_iter().flatten()));
-        }
-        for build in self.build.iter().filter(|build| build.is_used) {
-            dropped.extend(
-                [
-                    errors(&build.secrets),
-                    errors(&build.ssh),
-                    errors(&build.service_contexts),
-                ]
-                .concat(),
-            );
-        }
-        dropped
+    pub(super) fn dependencies_location(&self) -> &str {
+        let key = self.key_location("depends_on").or(self.key_location("links"));
+        key.unwrap_or(&self.location)
+    }
+
+    /// Returns the path and the content of each inline config that becomes part of the service's image.
+    pub fn image_files(&self) -> impl Iterator<Item = (&Path, &String)> {
+        self.files
+            .iter()
+            .flatten()
+            .filter_map(|file| match &file.content {
+                FileContent::Text(text) if !file.target.starts_with(SECRETS_DIR) => {
+                    Some((file.target.as_path(), text))
+                }
+                _ => None,
+            })
     }
 
     /// Returns whether the service explicitly has no restart policy.
     pub fn never_restarts(&self) -> bool {
-        matches!(self.restart.as_deref(), Some("no" | "none"))
+        spec::restart_policy(&self.definition) == Some(ServiceRestartPolicy::never)
     }
 
     /// Returns the mount at `point`. A later entry of `volumes` replaces an earlier one.
-    pub fn mount_at(&self, point: &std::path::Path) -> Option<&ComposeMount> {
+    pub fn mount_at(&self, point: &Path) -> Option<&ComposeMount> {
         self.mounts.iter().flatten().rfind(|mount| mount.target == point)
     }
 
@@ -263,49 +207,8 @@ impl ComposeService {
     }
 }
 
-fn read_max_restarts(item: &ComposeYamlNode) -> Option<String> {
-    let count = match item.get_text("restart") {
-        Some(policy) => policy.strip_prefix("on-failure:")?,
-        None => item.get_nested("deploy.restart_policy.max_attempts")?.text()?,
-    };
-    // Zero means unlimited.
-    (count != "0").then(|| count.into())
-}
-
 fn is_repeated_pull(policy: &str) -> bool {
     ["always", "daily", "weekly", "refresh"].contains(&policy) || policy.starts_with("every_")
-}
-
-/// Returns the `size` option of each tmpfs mount that has one.
-fn read_tmpfs_sizes(item: &ComposeYamlNode) -> BTreeMap<PathBuf, String> {
-    let short = item.get_list("tmpfs").into_iter().filter_map(|entry| {
-        let (path, options) = entry.text()?.split_once(':')?;
-        Some((
-            path,
-            options
-                .split(',')
-                .find_map(|option| option.strip_prefix("size="))?,
-        ))
-    });
-    let long = item.get_list("volumes").into_iter();
-    let long =
-        long.filter_map(|entry| Some((entry.get_text("target")?, entry.get_nested("tmpfs.size")?.text()?)));
-    short
-        .chain(long)
-        .map(|(path, size)| (path.into(), size.into()))
-        .collect()
-}
-
-/// Reads a command line, which is a list or a string that Compose splits into words.
-fn read_arguments(item: &ComposeYamlNode, key: &str) -> Option<Checked<Vec<String>>> {
-    let value = item.get(key)?;
-    match &value.value {
-        ComposeYamlValue::Null => None,
-        ComposeYamlValue::Text(text) => {
-            Some(words::split(text).map_err(|reason| value.warning(format!("{key}: {reason}"))))
-        }
-        _ => Some(Ok(string_list(Some(value)))),
-    }
 }
 
 fn read_labels(item: &ComposeYamlNode) -> Vec<Label> {

@@ -13,7 +13,7 @@ use vagga_base::expansion::InputExpansionByteBudget;
 use crate::ConfigImportWarning;
 use crate::files::read_project_file;
 
-/// Everything outside the project's files that affects the translation of a Compose file.
+/// Everything outside the project's files that affects the model of a Compose file.
 #[derive(Debug, Clone, Default)]
 pub struct ComposeHostInputs {
     /// The shell variables that the user has allowed, or the `environ` of a deploy file.
@@ -32,7 +32,7 @@ pub struct ComposeHostInputs {
     pub project_dir: Option<String>,
     /// The directory of the default Compose files in the project.
     pub default_dir: String,
-    /// Whether the translation stays in memory. It then contains the values of every `env_file`, so that an
+    /// Whether the model stays in memory. It then contains the values of every `env_file`, so that an
     /// edit counts as a change of the service's settings.
     pub is_in_memory: bool,
     /// Whether variables without a value are recorded in [`VariableReference::missing`], instead of causing a warning
@@ -119,7 +119,7 @@ impl ComposeHostInputs {
     }
 }
 
-/// The state that all variable scopes of one translation share.
+/// The state that all variable scopes of one project share.
 #[derive(Debug, Default)]
 pub struct InterpolationContext {
     pub host: ComposeHostInputs,
@@ -127,7 +127,7 @@ pub struct InterpolationContext {
     pub budget: InputExpansionByteBudget,
     /// The names of all variables that were looked up.
     pub referenced: RefCell<BTreeSet<String>>,
-    /// The variables and `env_file`s whose values were copied into the translation.
+    /// The variables and `env_file`s whose values were copied into the model.
     pub copied: RefCell<BTreeSet<String>>,
     /// The files that provide variables for interpolation, whether or not they exist.
     pub dotenv_files: RefCell<BTreeSet<String>>,

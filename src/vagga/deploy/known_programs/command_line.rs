@@ -1,6 +1,6 @@
 //! Finds the program and the arguments in the `run` of a service.
 
-use vagga_project::config::{CommandScriptOrArgv, ContainerCommandConfig};
+use vagga_project::config::{CommandScriptOrArgv, ServiceSpec};
 
 /// Splits a command line or script into words, also at `=`. The result is an approximation for scripts.
 pub fn words(run: &CommandScriptOrArgv) -> Vec<&str> {
@@ -38,7 +38,7 @@ pub(super) fn file_name(word: &str) -> &str {
 
 /// Returns whether a service runs its image's own program. Official images pass a command that consists of
 /// options to their server.
-pub fn runs_image_command(info: &ContainerCommandConfig) -> bool {
+pub fn runs_image_command(info: &ServiceSpec) -> bool {
     matches!(info.run, CommandScriptOrArgv::Image(_))
         && words(&info.run).first().is_none_or(|word| word.starts_with('-'))
 }

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use common::escape::shell_quote_if_needed;
-use vagga_project::config::{CommandScriptOrArgv, ContainerCommandConfig};
+use vagga_project::config::{CommandScriptOrArgv, ServiceSpec};
 
 use super::command_line::{program, runs_image_command, words};
 
@@ -12,7 +12,7 @@ pub const PORT: u16 = 5432;
 pub const STOP_SIGNAL: &str = "INT";
 
 /// Returns whether a service runs PostgreSQL. The `postgres` OCI image and its derivatives define `PGDATA`.
-pub fn is_server(info: &ContainerCommandConfig) -> bool {
+pub fn is_server(info: &ServiceSpec) -> bool {
     program(&info.run) == "postgres" || (runs_image_command(info) && info.environ.contains_key("PGDATA"))
 }
 

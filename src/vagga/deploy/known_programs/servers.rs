@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-use vagga_project::config::{CommandScriptOrArgv, ContainerCommandConfig};
+use vagga_project::config::{CommandScriptOrArgv, ServiceSpec};
 use vagga_project::storage::ImageStartupConfig;
 
 use super::command_line::{file_name, program, runs_image_command, words};
@@ -31,7 +31,7 @@ const LAUNCHER_WORDS: [&str; 24] = [
 ];
 
 /// Returns whether a service runs php-fpm in an image that exposes only its usual port.
-pub fn is_php_fpm(info: &ContainerCommandConfig, image: &ImageStartupConfig) -> bool {
+pub fn is_php_fpm(info: &ServiceSpec, image: &ImageStartupConfig) -> bool {
     let mut command = words(&info.run);
     if runs_image_command(info) {
         command.extend(

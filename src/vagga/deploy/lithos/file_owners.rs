@@ -6,7 +6,7 @@
 
 use vagga_base::failure::VaggaError;
 use vagga_base::ids::{self, ContainerIdMaps};
-use vagga_project::config::{ContainerCommandConfig, SetupStep, VaggaProject};
+use vagga_project::config::{ServiceSpec, SetupStep, VaggaProject};
 use vagga_project::dockerfile::instruction::DockerfileOperation;
 use vagga_project::storage::ContainerImage;
 use vagga_run::planning::{image_command, user_switch};
@@ -20,7 +20,7 @@ const UNPRIVILEGED_UID: u32 = 1;
 pub fn check(
     project: &VaggaProject,
     name: &str,
-    info: &ContainerCommandConfig,
+    info: &ServiceSpec,
     image: &ContainerImage,
     maps: &ContainerIdMaps,
 ) -> Result<(), VaggaError> {

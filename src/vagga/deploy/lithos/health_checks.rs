@@ -5,10 +5,9 @@ use std::time::Duration;
 
 use common::lithos_config::ConfiguredProcessKind;
 use common::lithos_config::container::{LivenessCheckConfig, ReadinessCheckConfig};
+use common::service::{ServiceHealthcheckConfig, ServiceLivenessCheck, ServiceReadinessCheck, ServiceSpec};
 use vagga_base::failure::VaggaError;
-use vagga_project::config::command::{
-    ContainerCommandConfig, ServiceGroupConfig, ServiceHealthcheckConfig, ServiceReadinessCheck,
-};
+use vagga_project::config::command::ServiceGroupConfig;
 use vagga_project::storage::ContainerImage;
 use vagga_run::planning::service_defaults;
 use vagga_run::supervision::healthcheck::HealthcheckSchedule;
@@ -26,28 +25,27 @@ const MAX_HEALTH_FAILURES: u32 = 1000;
 pub fn with_service_defaults(
     command: &LithosExportableCommand,
     image: &ContainerImage,
-) -> Result<ContainerCommandConfig, VaggaError> {
+) -> Result<ServiceSpec, VaggaError> {
     let is_daemon = command.kind == ConfiguredProcessKind::Daemon;
     let Some(group) = command.group.filter(|group| group.keeps_running() && is_daemon) else {
         return Ok(command.info.clone());
     };
     let mut info = service_defaults::apply(command.info, image)?;
     let is_intended = is_healthcheck_requested(command.service.unwrap_or_default(), command.info, group);
-    if let Some(check) = info.healthcheck.take().filter(|_| is_intended) {
-        info.ready = Some(readiness_check(Some(&check), None));
+    if let Some(check) = info.checks.healthcheck.take().filter(|_| is_intended) {
+        info.checks.ready = Some(readiness_check(Some(&check), None));
     }
     Ok(info)
 }
 
 /// Returns whether the project itself declares or awaits the health check of `service`. A worker that shares the image
 /// of a web server never passes the image's check. That is harmless in development, so it must not fail a rollout.
-pub fn is_healthcheck_requested(
-    service: &str,
-    info: &ContainerCommandConfig,
-    group: &ServiceGroupConfig,
-) -> bool {
-    let mut awaited = group.children.values().flat_map(|other| &other.info().after);
-    group.keeps_running() && (info.healthcheck.is_some() || awaited.any(|name| name == service))
+pub fn is_healthcheck_requested(service: &str, info: &ServiceSpec, group: &ServiceGroupConfig) -> bool {
+    let mut awaited = group
+        .children
+        .values()
+        .flat_map(|other| &other.info().dependencies.after);
+    group.keeps_running() && (info.checks.healthcheck.is_some() || awaited.any(|name| name == service))
 }
 
 /// Returns a readiness check that requires both the command of `healthcheck` and a listener on `port`.
@@ -69,8 +67,11 @@ pub fn readiness_check(
 }
 
 /// Returns the key `ready` of the container file.
-pub fn ready(process: &ResolvedProcess, note: &mut impl FnMut(&str)) -> Option<ReadinessCheckConfig> {
-    let ready = process.info.ready.as_ref()?;
+pub fn ready(
+    ready: &ServiceReadinessCheck,
+    process: &ResolvedProcess,
+    note: &mut impl FnMut(&str),
+) -> Option<ReadinessCheckConfig> {
     let check = ReadinessCheckConfig {
         tcp: tcp_port(ready.tcp.as_deref()),
         http: ready.http.as_deref().map(http_target),
@@ -87,8 +88,11 @@ pub fn ready(process: &ResolvedProcess, note: &mut impl FnMut(&str)) -> Option<R
 }
 
 /// Returns the key `health` of the container file.
-pub fn health(process: &ResolvedProcess, note: &mut impl FnMut(&str)) -> Option<LivenessCheckConfig> {
-    let health = process.info.health.as_ref()?;
+pub fn health(
+    health: &ServiceLivenessCheck,
+    process: &ResolvedProcess,
+    note: &mut impl FnMut(&str),
+) -> Option<LivenessCheckConfig> {
     let check = LivenessCheckConfig {
         tcp: tcp_port(health.tcp.as_deref()),
         http: health.http.as_deref().map(http_target),
@@ -96,7 +100,7 @@ pub fn health(process: &ResolvedProcess, note: &mut impl FnMut(&str)) -> Option<
         interval: whole_seconds(health.interval.min(MAX_HEALTH_PERIOD)) as u32,
         timeout: whole_seconds(health.timeout.min(MAX_HEALTH_PERIOD)) as u32,
         failures: health.failures.min(MAX_HEALTH_FAILURES),
-        keep_running: process.settings.is_some_and(|settings| settings.reports_health),
+        keep_running: process.info.production.reports_health,
         ..LivenessCheckConfig::default()
     };
     // A process that is not a daemon has no `health_argv`.

@@ -88,7 +88,7 @@ fn dependencies(
 ) -> Vec<String> {
     let own = process.command;
     let mut after = Vec::new();
-    for service in process.info.dependencies() {
+    for service in process.info.dependencies.all() {
         let mut commands = input.processes.iter().map(|other| other.command);
         let dependency =
             commands.find(|other| other.command == own.command && other.service == Some(service.as_str()));

@@ -7,13 +7,11 @@
 use std::io;
 use std::path::Path;
 
+use common::service::PersistentVolumeOptions;
 use sys::path::ConfinedRootDir;
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
 use vagga_base::ids::ContainerIdMaps;
-use vagga_project::config::volume::PersistentVolumeOptions;
-use vagga_project::config::{
-    CommandScriptOrArgv, ContainerCommandConfig, VaggaContainerConfig, VaggaVolumeConfig,
-};
+use vagga_project::config::{CommandScriptOrArgv, ServiceSpec, VaggaContainerConfig, VaggaVolumeConfig};
 use vagga_project::storage::ContainerImage;
 use vagga_run::planning::image_volumes;
 
@@ -27,7 +25,7 @@ const TEMPORARY_DIRS: [&str; 2] = ["/tmp", "/run"];
 /// the configuration of `process` after the image's default program and user have been filled in.
 pub fn add_volumes(
     process: &LithosExportableCommand,
-    resolved: &mut ContainerCommandConfig,
+    resolved: &mut ServiceSpec,
     container: &VaggaContainerConfig,
     image: &ContainerImage,
     ids: &ContainerIdMaps,
@@ -90,7 +88,7 @@ fn set_owner(
     volume: &mut PersistentVolumeOptions,
     image: &ConfinedRootDir,
     path: &Path,
-    process: &ContainerCommandConfig,
+    process: &ServiceSpec,
     ids: &ContainerIdMaps,
 ) {
     if (volume.owner_uid, volume.owner_gid) != (0, 0) {

@@ -27,7 +27,6 @@ pub(crate) mod image_split;
 mod image_volumes;
 mod processes;
 pub mod release_mounts;
-pub mod release_settings;
 #[cfg(test)]
 mod schema_tests;
 pub(crate) mod times;
@@ -50,6 +49,7 @@ use common::config::write::to_yaml;
 use common::image::scan::describe;
 use common::lithos_config::container::{CONTAINER_FILES_DIR, container_file_path};
 use common::lithos_config::{ConfiguredProcessKind, LithosContainerConfig};
+use common::service::ServiceSpec;
 use sys::fs::{FileCopyMethod, copy_tree, remove_tree};
 use sys::namespace::UserNamespaceIdMap;
 use sys::path::ConfinedRootDir;
@@ -62,7 +62,6 @@ use vagga_base::failure::VaggaError;
 use vagga_base::ids::{self, ContainerIdMaps};
 use vagga_base::options::ContainerRebuildPolicy;
 use vagga_base::sandbox;
-use vagga_project::config::command::ContainerCommandConfig;
 use vagga_project::config::{CommandScriptOrArgv, VaggaContainerConfig, VaggaProject};
 use vagga_project::container::program::ProgramInvocation;
 use vagga_project::images::build;
@@ -145,17 +144,16 @@ pub fn export(
             image_command::resolve(&info, &image, &ids, &[]).map_err(|e| e.with_context(&command.name))?;
         let warnings = image_volumes::add_volumes(command, &mut info, container, &image, &ids)?;
         notes.extend(warnings.iter().map(|text| format!("{}: {text}", command.name)));
-        if let Some(ready) = &mut info.ready {
+        if let Some(ready) = &mut info.checks.ready {
             // Only an application's release has `command` checks. The translation reports the omission.
             ready.command = None;
         }
         Ok(info)
     });
-    let resolved: Vec<ContainerCommandConfig> = resolved.collect::<Result<_, VaggaError>>()?;
+    let resolved: Vec<ServiceSpec> = resolved.collect::<Result<_, VaggaError>>()?;
     let is_executable = |path: &Path| root.stat(path).is_ok_and(|stat| stat.mode & 0o111 != 0);
-    let build_argv = |name: &str, info: &ContainerCommandConfig| {
-        resolve_argv(name, container, info, &environ, is_executable)
-    };
+    let build_argv =
+        |name: &str, info: &ServiceSpec| resolve_argv(name, container, info, &environ, is_executable);
     let has_daemon = commands
         .iter()
         .any(|command| command.kind == ConfiguredProcessKind::Daemon);
@@ -198,12 +196,12 @@ pub fn export(
 pub(crate) fn process_with_init_commands<'a>(
     (project, container, root): (&VaggaProject, &VaggaContainerConfig, &ConfinedRootDir),
     command: &'a LithosExportableCommand<'a>,
-    info: ContainerCommandConfig,
+    info: ServiceSpec,
     has_daemon: bool,
-    build_argv: &impl Fn(&str, &ContainerCommandConfig) -> Result<Vec<String>, VaggaError>,
+    build_argv: &impl Fn(&str, &ServiceSpec) -> Result<Vec<String>, VaggaError>,
     notes: &mut Vec<String>,
 ) -> Result<ResolvedProcess<'a>, VaggaError> {
-    let argv_for = |info: &ContainerCommandConfig| build_argv(&command.name, info);
+    let argv_for = |info: &ServiceSpec| build_argv(&command.name, info);
     let mut init_commands = Vec::new();
     for init in volume_init::init_commands(&project.config, container, &info, root) {
         match (command.kind, init.info) {
@@ -221,7 +219,7 @@ pub(crate) fn process_with_init_commands<'a>(
         }
     }
     let check_argv = |run: Option<&CommandScriptOrArgv>| match run {
-        Some(run) if command.kind == ConfiguredProcessKind::Daemon => argv_for(&ContainerCommandConfig {
+        Some(run) if command.kind == ConfiguredProcessKind::Daemon => argv_for(&ServiceSpec {
             run: run.clone(),
             ..info.clone()
         }),
@@ -230,9 +228,19 @@ pub(crate) fn process_with_init_commands<'a>(
     Ok(ResolvedProcess {
         command,
         argv: volume_init::wrap_with_init_commands(&init_commands, argv_for(&info)?),
-        ready_argv: check_argv(info.ready.as_ref().and_then(|check| check.command.as_ref()))?,
-        health_argv: check_argv(info.health.as_ref().and_then(|check| check.command.as_ref()))?,
-        settings: None,
+        ready_argv: check_argv(
+            info.checks
+                .ready
+                .as_ref()
+                .and_then(|check| check.command.as_ref()),
+        )?,
+        health_argv: check_argv(
+            info.checks
+                .health
+                .as_ref()
+                .and_then(|check| check.command.as_ref()),
+        )?,
+        release_mounts: None,
         info,
     })
 }
@@ -308,7 +316,7 @@ fn utf8(text: OsString) -> Result<String, VaggaError> {
 pub(crate) fn resolve_argv(
     process: &str,
     container: &VaggaContainerConfig,
-    info: &ContainerCommandConfig,
+    info: &ServiceSpec,
     environ: &BTreeMap<String, String>,
     is_executable: impl Fn(&Path) -> bool,
 ) -> Result<Vec<String>, VaggaError> {

@@ -11,11 +11,10 @@
 use std::collections::BTreeSet;
 
 use common::lithos_config::ConfiguredProcessKind;
+use common::service::{RootfsWriteMode, ServiceRestartPolicy, ServiceSpec};
 use vagga_base::anonymous_volume::AnonymousVolumeOwner;
 use vagga_base::failure::VaggaError;
-use vagga_project::config::command::{
-    ContainerCommandConfig, RootfsWriteMode, ServiceGroupConfig, ServiceGroupStopMode, ServiceRestartPolicy,
-};
+use vagga_project::config::command::{ServiceGroupConfig, ServiceGroupStopMode};
 use vagga_project::config::{CommandScriptOrArgv, ProjectCommandConfig, ProjectConfig, ServiceCommandConfig};
 
 use super::fail;
@@ -28,7 +27,7 @@ pub struct LithosExportableCommand<'a> {
     /// Process name: the command name, or `GROUP-SERVICE` for a service.
     pub name: String,
     pub kind: ConfiguredProcessKind,
-    pub info: &'a ContainerCommandConfig,
+    pub info: &'a ServiceSpec,
     /// The service group, if this is a service.
     pub group: Option<&'a ServiceGroupConfig>,
     /// Name of the command, or of the service group if this is a service.
@@ -184,7 +183,7 @@ fn find_candidates<'a>(
 
 /// Returns the lithos process kind of a service. lithos restarts a daemon whenever it exits, so a service
 /// that runs to completion must be a command.
-fn process_kind(group: &ServiceGroupConfig, info: &ContainerCommandConfig) -> ConfiguredProcessKind {
+fn process_kind(group: &ServiceGroupConfig, info: &ServiceSpec) -> ConfiguredProcessKind {
     let is_batch = group.mode == ServiceGroupStopMode::wait_all_successful && !is_long_running(info);
     if info.job || is_batch {
         ConfiguredProcessKind::Command
@@ -198,13 +197,13 @@ fn process_kind(group: &ServiceGroupConfig, info: &ContainerCommandConfig) -> Co
 ///
 /// That mode alone does not decide the question. Batch jobs use it, but so can a group of servers in which one
 /// may exit without stopping the others.
-fn is_long_running(info: &ContainerCommandConfig) -> bool {
+fn is_long_running(info: &ServiceSpec) -> bool {
     let is_imported = matches!(info.run, CommandScriptOrArgv::Image(_))
         && (info.network.is_some() || info.write_mode != RootfsWriteMode::read_only);
     is_imported
         || info.restart == ServiceRestartPolicy::always
-        || info.ready.is_some()
-        || info.health.is_some()
+        || info.checks.ready.is_some()
+        || info.checks.health.is_some()
         || info.common.pass_tcp_socket.is_some()
 }
 
@@ -218,7 +217,7 @@ fn skip_reason(
     command: &str,
     group: &ServiceGroupConfig,
     child: &str,
-    info: &ContainerCommandConfig,
+    info: &ServiceSpec,
     earlier: &[LithosExportableCommand],
 ) -> Option<String> {
     let has_passed_socket = |child: &ServiceCommandConfig| child.info().common.pass_tcp_socket.is_some();
@@ -228,8 +227,7 @@ fn skip_reason(
     if [command, child].into_iter().any(is_test_name) {
         return Some("its name indicates a test".into());
     }
-    let identity =
-        |info: &'_ ContainerCommandConfig| (info.run.clone(), info.environ.clone(), info.work_dir.clone());
+    let identity = |info: &'_ ServiceSpec| (info.run.clone(), info.environ.clone(), info.work_dir.clone());
     let mut daemons = earlier.iter().filter(|candidate| {
         candidate.kind == ConfiguredProcessKind::Daemon
             && candidate.skip_reason.is_none()

@@ -9,7 +9,7 @@ use common::lithos_config::container::{
     CheckoutConfig, FileVolumeConfig, ImageVolumeConfig, LithosVolumeConfig, PersistentVolumeConfig,
     ScratchVolumeConfig,
 };
-use vagga_project::config::{ContainerCommandConfig, VaggaVolumeConfig};
+use vagga_project::config::{ServiceSpec, VaggaVolumeConfig};
 
 use super::translate::escape_variable_syntax;
 use crate::secret_reference;
@@ -142,7 +142,7 @@ pub struct FileOwner {
 impl FileOwner {
     pub const ROOT: FileOwner = FileOwner { uid: 0, gid: 0 };
 
-    pub fn of(info: &ContainerCommandConfig) -> FileOwner {
+    pub fn of(info: &ServiceSpec) -> FileOwner {
         FileOwner {
             uid: info.user_id,
             gid: info.group_id,

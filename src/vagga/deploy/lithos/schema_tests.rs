@@ -178,11 +178,12 @@ fn export(text: &str) -> (LithosHostFiles, Vec<String>) {
         ResolvedProcess {
             command: candidate,
             info: candidate.info.clone(),
-            settings: None,
+            release_mounts: None,
             ready_argv: Vec::new(),
             health_argv: Vec::from_iter(
                 candidate
                     .info
+                    .checks
                     .health
                     .iter()
                     .flat_map(|check| &check.command)

@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use common::escape::shell_quote_if_needed;
+use common::service::ServiceSpec;
 use sys::path::ConfinedRootDir;
-use vagga_project::config::command::ContainerCommandConfig;
 use vagga_project::config::{VaggaContainerConfig, VaggaVolumeConfig};
 
 use super::volume_init::SHELL;
@@ -22,11 +22,7 @@ pub fn can_populate(image: &ConfinedRootDir) -> bool {
 }
 
 /// Returns a command line that populates the process's tmpfs volumes and then executes `argv`.
-pub fn populate_first(
-    container: &VaggaContainerConfig,
-    info: &ContainerCommandConfig,
-    argv: &[String],
-) -> Vec<String> {
+pub fn populate_first(container: &VaggaContainerConfig, info: &ServiceSpec, argv: &[String]) -> Vec<String> {
     let volumes: BTreeMap<_, _> = container.volumes.iter().chain(&info.volumes).collect();
     let mut steps = Vec::new();
     for (mount_point, volume) in volumes {

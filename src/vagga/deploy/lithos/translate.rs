@@ -7,18 +7,21 @@ use std::time::Duration;
 
 use common::lithos_config::container::{
     HostsFileOptions, PersistentVolumeConfig, ResolvConfOptions, RestartBackoffConfig, StateDirVolumeConfig,
-    StopSignal, TmpfsSubdirConfig, TmpfsVolumeConfig,
+    StopSignal, TmpfsVolumeConfig,
 };
-use common::lithos_config::rlimits::RlimitConfig;
 use common::lithos_config::{
     ConfiguredProcessKind, DaemonOrCommandMode, LithosContainerConfig, LithosVolumeConfig, TcpPortConfig,
 };
-use vagga_project::config::command::{ContainerCommandConfig, Pid1Mode, RootfsWriteMode, ServiceGroupConfig};
+use common::service::{
+    Pid1Mode, ProductionSettings, RootfsWriteMode, ServiceChecks, ServiceNetworkConfig, ServicePrivileges,
+    ServiceSpec, StopSettings,
+};
+use vagga_project::config::command::{DEFAULT_KILL_TIMEOUT_SECS, ServiceGroupConfig};
 use vagga_project::config::{VaggaContainerConfig, VaggaVolumeConfig};
+use vagga_run::planning::service_mounts::DefaultMountConvention;
 
 use super::processes::LithosExportableCommand;
-use super::release_mounts::{FileOwner, ReleaseMount, created_volume};
-use super::release_settings::ReleaseSettings;
+use super::release_mounts::{FileOwner, ReleaseMount, ReleaseMounts, created_volume};
 use super::{health_checks, tmpfs, volume_init};
 use crate::known_programs::postgres;
 use crate::secret_reference;
@@ -28,10 +31,6 @@ const DEFAULT_TMPFS_BYTES: u64 = 100 << 20;
 /// Smallest tmpfs size that the kernel enforces as a limit. A size of 0 would mean unlimited.
 const MIN_TMPFS_BYTES: u64 = 1;
 
-/// Default value of vagga's `kill-unresponsive-after` key. This short timeout is meant for Ctrl-C in a
-/// terminal. If a command uses the default, the timeout is not exported, and lithos applies its own, longer
-/// default.
-const DEFAULT_STOP_TIMEOUT_SECS: u32 = 2;
 /// Stop timeout of an application's processes, unless `vagga.yaml` sets one.
 const RELEASE_STOP_TIMEOUT: Duration = Duration::from_secs(30);
 /// An instance leaves its crash loop after about three such delays. The scheduler allows 30 seconds for that after
@@ -41,7 +40,7 @@ const MAX_RESTART_DELAY_MS: u64 = 8000;
 /// A command or service, with the defaults of its image and its final command lines.
 pub struct ResolvedProcess<'a> {
     pub command: &'a LithosExportableCommand<'a>,
-    pub info: ContainerCommandConfig,
+    pub info: ServiceSpec,
     /// The command line. The first element is an absolute path.
     pub argv: Vec<String>,
     /// The command line of the readiness check. It is empty unless a `command` check is exported.
@@ -49,7 +48,7 @@ pub struct ResolvedProcess<'a> {
     /// Like `ready_argv`, for the liveness check.
     pub health_argv: Vec<String>,
     /// Set only for the processes of a release. verwalter then provides the network, the start order and the jobs.
-    pub settings: Option<&'a ReleaseSettings>,
+    pub release_mounts: Option<&'a ReleaseMounts>,
 }
 
 /// The container and the processes to translate into lithos configuration.
@@ -70,6 +69,64 @@ pub fn container_file(
     notes: &mut Vec<String>,
 ) -> LithosContainerConfig {
     let ResolvedProcess { command, info, .. } = process;
+    let ServiceSpec {
+        user_id,
+        group_id,
+        supplementary_gids,
+        write_mode,
+        pid1mode,
+        // `with_service_defaults` and the planner turn a `healthcheck` into the other two checks.
+        checks: ServiceChecks {
+            ready,
+            health,
+            healthcheck: _,
+        },
+        stop: StopSettings {
+            stop_signal,
+            stop_timeout: _,
+        },
+        // lithos always sets `no_new_privileges`.
+        privileges:
+            privileges @ ServicePrivileges {
+                capabilities,
+                sysctls,
+                ulimits,
+                no_new_privileges: _,
+            },
+        tty,
+        stdin_open,
+        network,
+        production:
+            ProductionSettings {
+                cpu_percent,
+                pids_limit,
+                hostname,
+                extra_hosts,
+                host_aliases,
+                reports_health: _,
+                // The planner moves these into the manifest and into `write_mode`.
+                memory_bytes: _,
+                has_read_only_root: _,
+            },
+        common,
+        // `process.argv` and the functions below cover these fields, `stop_timeout` and `reports_health`.
+        run: _,
+        work_dir: _,
+        environ: _,
+        volumes: _,
+        external_user_id: _,
+        // The processes file or the manifest has these fields.
+        container: _,
+        dependencies: _,
+        job: _,
+        restart: _,
+        // `warnings` and the planner report these fields as differences.
+        max_restarts: _,
+        unset_environ: _,
+        // These fields concern only vagga's command line.
+        accepts_arguments: _,
+        watch: _,
+    } = info;
     let note = &mut |message: &str| notes.push(format!("{}: {message}", command.name));
     let is_daemon = command.kind == ConfiguredProcessKind::Daemon;
     let argv = if input.can_populate_tmpfs {
@@ -83,78 +140,83 @@ pub fn container_file(
         } else {
             DaemonOrCommandMode::Command
         },
-        user_id: Some(info.user_id),
-        group_id: Some(info.group_id),
+        user_id: Some(*user_id),
+        group_id: Some(*group_id),
         executable: argv.first().cloned().unwrap_or_default(),
         arguments: argv
             .iter()
             .skip(1)
             .map(|word| escape_variable_syntax(word))
             .collect(),
-        ready: health_checks::ready(process, note),
-        health: health_checks::health(process, note),
+        ready: ready
+            .as_ref()
+            .and_then(|check| health_checks::ready(check, process, note)),
+        health: health
+            .as_ref()
+            .and_then(|check| health_checks::health(check, process, note)),
         workdir: work_dir(process, note),
         environ: environ(input, process),
         volumes: volumes(input, process, note),
         interactive: command.kind == ConfiguredProcessKind::Command,
         kill_timeout: kill_timeout(process).map(|timeout| health_checks::whole_seconds(timeout) * 1000),
-        stop_signal: stop_signal(process),
-        capabilities: info
-            .capabilities
+        stop_signal: stop_signal
             .clone()
-            .filter(|_| info.limits_production_capabilities()),
-        sysctls: info.sysctls.clone(),
-        tcp_ports: passed_socket(info, note).into_iter().collect(),
+            .map(StopSignal::Name)
+            .or_else(|| default_stop_signal(process)),
+        capabilities: capabilities
+            .clone()
+            .filter(|_| privileges.limits_production_capabilities()),
+        sysctls: sysctls.clone(),
+        tcp_ports: passed_socket(common.pass_tcp_socket.as_deref(), note)
+            .into_iter()
+            .collect(),
         ..LithosContainerConfig::default()
     };
-    let Some(settings) = process.settings else {
+    // `warnings` reports the other settings for an export that is not a release.
+    if process.release_mounts.is_none() {
         return file;
-    };
-    let other_groups = info
-        .supplementary_gids
-        .iter()
-        .filter(|gid| **gid != info.group_id);
-    let rlimit = |(name, &[soft, hard]): (&String, &[i64; 2])| (name.clone(), RlimitConfig { soft, hard });
+    }
+    let resolver = network
+        .as_ref()
+        .map(ServiceNetworkConfig::resolver_overrides)
+        .unwrap_or_default();
     LithosContainerConfig {
-        writable_root: info.write_mode != RootfsWriteMode::read_only,
-        supplementary_group_ids: other_groups.copied().collect(),
-        host_name: settings.hostname.as_deref().map(escape_variable_syntax),
+        writable_root: *write_mode != RootfsWriteMode::read_only,
+        supplementary_group_ids: supplementary_gids
+            .iter()
+            .copied()
+            .filter(|gid| gid != group_id)
+            .collect(),
+        host_name: hostname.as_deref().map(escape_variable_syntax),
         hosts_file: HostsFileOptions {
-            aliases: settings.host_aliases.clone(),
-            extra: settings.extra_hosts.clone(),
+            aliases: host_aliases.clone(),
+            extra: extra_hosts.clone(),
             ..HostsFileOptions::default()
         },
         resolv_conf: ResolvConfOptions {
-            servers: settings.resolver.servers.clone(),
-            search: settings.resolver.search.clone(),
-            options: settings.resolver.options.clone(),
+            servers: resolver.servers,
+            search: resolver.search,
+            options: resolver.options,
             ..ResolvConfOptions::default()
         },
-        pid1: info.pid1mode == Pid1Mode::exec,
+        pid1: *pid1mode == Pid1Mode::exec,
         restart_backoff: RestartBackoffConfig {
-            max: if settings.has_restart_backoff {
-                MAX_RESTART_DELAY_MS
-            } else {
-                0
-            },
+            max: if is_daemon { MAX_RESTART_DELAY_MS } else { 0 },
             ..RestartBackoffConfig::default()
         },
-        cpu_quota: settings.cpu_percent,
-        pids_limit: settings.pids_limit,
-        rlimits: settings.ulimits.iter().map(rlimit).collect(),
+        cpu_quota: *cpu_percent,
+        pids_limit: *pids_limit,
+        rlimits: ulimits.clone(),
         // A job must fail at a prompt instead of waiting for input.
-        tty: is_daemon && info.tty,
-        stdin_open: is_daemon && info.stdin_open,
+        tty: is_daemon && *tty,
+        stdin_open: is_daemon && *stdin_open,
         ..file
     }
 }
 
-fn stop_signal(process: &ResolvedProcess) -> Option<StopSignal> {
-    if let Some(name) = &process.info.stop_signal {
-        return Some(StopSignal::Name(name.clone()));
-    }
+fn default_stop_signal(process: &ResolvedProcess) -> Option<StopSignal> {
     let is_released_service =
-        process.settings.is_some() && process.command.kind == ConfiguredProcessKind::Daemon;
+        process.release_mounts.is_some() && process.command.kind == ConfiguredProcessKind::Daemon;
     if is_released_service && postgres::is_server(process.command.info) {
         return Some(StopSignal::Keyword {
             keyword: postgres::STOP_SIGNAL.into(),
@@ -164,11 +226,8 @@ fn stop_signal(process: &ResolvedProcess) -> Option<StopSignal> {
 }
 
 /// Translates `pass-tcp-socket` into an entry of `tcp-ports`.
-fn passed_socket(
-    info: &ContainerCommandConfig,
-    note: &mut impl FnMut(&str),
-) -> Option<(String, TcpPortConfig)> {
-    let (host, port) = parse_address(info.common.pass_tcp_socket.as_deref()?)?;
+fn passed_socket(address: Option<&str>, note: &mut impl FnMut(&str)) -> Option<(String, TcpPortConfig)> {
+    let (host, port) = parse_address(address?)?;
     let host = host.parse::<IpAddr>().unwrap_or_else(|_| {
         note(&format!(
             "pass-tcp-socket: lithos does not resolve the hostname {host:?}; the socket listens on \
@@ -187,10 +246,10 @@ fn passed_socket(
 
 /// Returns the time between the stop signal and SIGKILL, or `None` for lithos' default.
 fn kill_timeout(process: &ResolvedProcess) -> Option<Duration> {
-    let is_release = process.settings.is_some();
+    let is_release = process.release_mounts.is_some();
     let applies = |group: &&ServiceGroupConfig| {
-        process.info.stop_timeout.is_some()
-            || group.kill_unresponsive_after != DEFAULT_STOP_TIMEOUT_SECS
+        process.info.stop.stop_timeout.is_some()
+            || group.kill_unresponsive_after != DEFAULT_KILL_TIMEOUT_SECS
             || (group.keeps_running() && !is_release)
     };
     let timeout = process
@@ -214,8 +273,15 @@ pub fn escape_variable_syntax(text: &str) -> String {
 
 fn environ(input: &LithosExportContainer, process: &ResolvedProcess) -> BTreeMap<String, String> {
     let mut all = BTreeMap::new();
-    if let Some(settings) = process.settings.filter(|settings| settings.has_hostname_variable) {
-        let hostname = settings.hostname.as_deref().map(escape_variable_syntax);
+    let is_from_compose = DefaultMountConvention::of(process.command.info).hides_project();
+    // As in Docker, `HOSTNAME` defaults to the container's hostname.
+    if process.release_mounts.is_some() && is_from_compose && process.info.network.is_some() {
+        let hostname = process
+            .info
+            .production
+            .hostname
+            .as_deref()
+            .map(escape_variable_syntax);
         all.insert(
             "HOSTNAME".into(),
             hostname.unwrap_or("@{lithos:default_host_name}".into()),
@@ -234,7 +300,7 @@ fn environ(input: &LithosExportContainer, process: &ResolvedProcess) -> BTreeMap
 /// project's files there.
 fn work_dir(process: &ResolvedProcess, note: &mut impl FnMut(&str)) -> PathBuf {
     match &process.info.work_dir {
-        Some(dir) if process.settings.is_some() || dir.is_absolute() && !dir.starts_with("/work") => {
+        Some(dir) if process.release_mounts.is_some() || dir.is_absolute() && !dir.starts_with("/work") => {
             dir.clone()
         }
         _ => {
@@ -268,8 +334,8 @@ fn volumes(
         translate_volume(input, &process.info, volume, note)
     };
     let mut all = BTreeMap::new();
-    if let Some(settings) = process.settings {
-        for (point, mut mount) in settings.mounts.clone() {
+    if let Some(mounts) = process.release_mounts {
+        for (point, mut mount) in mounts.clone() {
             if let ReleaseMount::Volume(volume) = &mut mount {
                 volume.owner.uid = volume_owner_uid(input, &volume.path, volume.owner.uid);
             }
@@ -316,7 +382,7 @@ fn volume_owner_uid(input: &LithosExportContainer, name: &str, owner_uid: u32) -
 
 fn translate_volume(
     input: &LithosExportContainer,
-    info: &ContainerCommandConfig,
+    info: &ServiceSpec,
     volume: &VaggaVolumeConfig,
     note: &mut impl FnMut(&str),
 ) -> Option<LithosVolumeConfig> {
@@ -325,11 +391,7 @@ fn translate_volume(
             let mut tmpfs = empty_tmpfs(t.size.unwrap_or(DEFAULT_TMPFS_BYTES), t.mode);
             let is_writable = info.user_id == 0 || t.mode & 0o003 == 0o003;
             if !input.can_populate_tmpfs {
-                for (path, subdir) in &t.subdirs {
-                    tmpfs
-                        .subdirs
-                        .insert(path.clone(), TmpfsSubdirConfig { mode: subdir.mode });
-                }
+                tmpfs.subdirs.clone_from(&t.subdirs);
                 for (path, text) in &t.files {
                     let text = escape_variable_syntax(text.as_deref().unwrap_or_default());
                     tmpfs.files.insert(path.clone(), text);

@@ -7,9 +7,8 @@
 use std::path::{Path, PathBuf};
 
 use common::escape::shell_quote_if_needed;
+use common::service::{PersistentVolumeOptions, ServiceSpec};
 use sys::path::ConfinedRootDir;
-use vagga_project::config::command::ContainerCommandConfig;
-use vagga_project::config::volume::PersistentVolumeOptions;
 use vagga_project::config::{
     CommandScriptOrArgv, ProjectCommandConfig, ProjectConfig, VaggaContainerConfig, VaggaVolumeConfig,
     references,
@@ -25,13 +24,13 @@ pub struct VolumeInitCommand<'a> {
     pub command: &'a str,
     /// The configuration of the init command. `None` if the process that is exported to lithos cannot run the
     /// command before its own program, for example because the command needs a different user or container.
-    pub info: Option<&'a ContainerCommandConfig>,
+    pub info: Option<&'a ServiceSpec>,
 }
 
 /// Returns the persistent volumes of a process with their mount points.
 pub fn persistent_volumes<'a>(
     container: &'a VaggaContainerConfig,
-    info: &'a ContainerCommandConfig,
+    info: &'a ServiceSpec,
 ) -> impl Iterator<Item = (&'a PathBuf, &'a PersistentVolumeOptions)> {
     let container_volumes = container
         .volumes
@@ -49,7 +48,7 @@ pub fn persistent_volumes<'a>(
 pub fn init_commands<'a>(
     config: &'a ProjectConfig,
     container: &'a VaggaContainerConfig,
-    info: &'a ContainerCommandConfig,
+    info: &'a ServiceSpec,
     image: &ConfinedRootDir,
 ) -> Vec<VolumeInitCommand<'a>> {
     let has_shell = image.exists(SHELL);
@@ -61,7 +60,7 @@ pub fn init_commands<'a>(
                 let is_same_mount = |(other_point, other): (&PathBuf, &PersistentVolumeOptions)| {
                     other_point == point && other.name == volume.name
                 };
-                let ids = |info: &ContainerCommandConfig| (info.user_id, info.group_id);
+                let ids = |info: &ServiceSpec| (info.user_id, info.group_id);
                 has_shell
                     && init.container == info.container
                     && !matches!(init.run, CommandScriptOrArgv::Image(_))

@@ -3,10 +3,9 @@
 use std::path::Path;
 
 use common::lithos_config::ConfiguredProcessKind;
+use common::service::{CommonCommandOptions, Pid1Mode, RootfsWriteMode, ServiceRestartPolicy};
 use vagga_project::config::VaggaContainerConfig;
-use vagga_project::config::command::{
-    CommonCommandOptions, Pid1Mode, RootfsWriteMode, ServiceGroupStopMode, ServiceRestartPolicy,
-};
+use vagga_project::config::command::ServiceGroupStopMode;
 
 use super::translate::ResolvedProcess;
 
@@ -63,7 +62,9 @@ pub fn ignored_settings(process: &ResolvedProcess, container: &VaggaContainerCon
             "isolate-network is ignored: the process uses the network of the host or of its sandbox",
         ),
         (
-            !info.ulimits.is_empty() || info.max_restarts.is_some() || !info.unset_environ.is_empty(),
+            !info.privileges.ulimits.is_empty()
+                || info.max_restarts.is_some()
+                || !info.unset_environ.is_empty(),
             "ulimits, max-restarts and unset-environ are ignored: they apply only in development",
         ),
         (

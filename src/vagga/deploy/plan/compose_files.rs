@@ -3,7 +3,6 @@
 use std::path::Path;
 
 use vagga_base::failure::VaggaError;
-use vagga_compose::translate::ComposeTranslation;
 use vagga_project::config::VaggaProject;
 
 use super::facts::CheckoutFacts;
@@ -204,7 +203,7 @@ pub fn check_files(values: &ProductionValues, problems: &mut DeploymentProblems)
     {
         let is_valid = |files: &Vec<String>| {
             let compose = values.checkout.load_compose(files, values.host.clone());
-            compose.is_ok_and(|compose| ComposeTranslation::new(&compose).is_ok())
+            compose.is_ok_and(|compose| compose.check_runnable().is_ok())
         };
         selections.extend(
             [vec![main.clone(), other.clone()], vec![other]]

@@ -92,7 +92,7 @@ fn runs_own_code(
             })
         }
     };
-    let starts_in_code = service.settings.mounts.iter().any(|(point, mount)| {
+    let starts_in_code = service.mounts.iter().any(|(point, mount)| {
         let mut dirs = service.info.work_dir.iter();
         mount.code_source().is_some() && dirs.any(|dir| dir.starts_with(point))
     });
@@ -106,7 +106,7 @@ fn runs_own_code(
             .flat_map(PlannedReleaseProcess::checkouts)
             .any(|(_, other)| other.volume == own.volume)
     });
-    is_built || starts_in_code || shares_checkout || runs_jobs || !service.settings.merged_dirs.is_empty()
+    is_built || starts_in_code || shares_checkout || runs_jobs || !service.merged_dirs.is_empty()
 }
 
 fn shares_image_or_volume(first: &PlannedReleaseProcess, second: &PlannedReleaseProcess) -> bool {

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use common::service::{Pid1Mode, RootfsWriteMode};
 use vagga_base::hostname::{HOST_GATEWAY, is_hostname};
-use vagga_project::config::command::{Pid1Mode, RootfsWriteMode};
-use vagga_project::config::{VaggaProject, VaggaVolumeConfig};
+use vagga_project::config::{ServiceSpec, VaggaProject, VaggaVolumeConfig};
 
 use super::problems::DeploymentProblems;
 use super::process::PlannedReleaseProcess;
@@ -12,17 +12,71 @@ use super::question::{AnswerStep, QuestionStage};
 use crate::deploy_file::ApplicationDeployFile;
 use crate::secret_reference;
 
-pub fn apply_limits(process: &mut PlannedReleaseProcess) {
-    let Some(declared) = process.compose.clone() else {
-        return;
-    };
-    process.release.memory = process.release.memory.or(declared.limits.memory_bytes);
-    process.settings.cpu_percent = declared.limits.cpu_percent;
-    process.settings.pids_limit = declared.limits.pids;
-    process.settings.ulimits.clone_from(&declared.limits.ulimits);
-    if declared.has_read_only_root {
-        process.info.write_mode = RootfsWriteMode::read_only;
+/// Adapts the settings of `process` that need no other process. Returns the keys of `vagga.yaml` that production lacks.
+fn adapt_spec(project: &VaggaProject, process: &mut PlannedReleaseProcess) -> Vec<String> {
+    let ServiceSpec {
+        container,
+        volumes,
+        write_mode,
+        pid1mode,
+        privileges,
+        max_restarts,
+        unset_environ,
+        production,
+        // Other modules of the planner decide about these fields. The table in `plan` names them.
+        run: _,
+        environ: _,
+        dependencies: _,
+        checks: _,
+        job: _,
+        restart: _,
+        network: _,
+        common: _,
+        // The export applies these fields.
+        work_dir: _,
+        user_id: _,
+        group_id: _,
+        supplementary_gids: _,
+        external_user_id: _,
+        stop: _,
+        tty: _,
+        stdin_open: _,
+        // These fields concern only vagga's command line.
+        accepts_arguments: _,
+        watch: _,
+    } = &mut process.info;
+    process.release.memory = process.release.memory.or(production.memory_bytes);
+    if production.has_read_only_root {
+        *write_mode = RootfsWriteMode::read_only;
     }
+    if let Some(container) = project.config.containers.get(container) {
+        let own = std::mem::replace(volumes, container.volumes.clone());
+        volumes.extend(own);
+    }
+    let mut keys = Vec::new();
+    // A Compose service keeps its `ulimits`, and `values` unsets its variables. It restarts without a limit.
+    if process.compose.is_none() {
+        let uses = [
+            ("pid1mode", *pid1mode == Pid1Mode::wait_all_children),
+            ("ulimits", !std::mem::take(&mut privileges.ulimits).is_empty()),
+            ("max-restarts", max_restarts.is_some()),
+            ("unset-environ", !unset_environ.is_empty()),
+        ];
+        keys.extend(
+            uses.into_iter()
+                .filter(|(_, is_set)| *is_set)
+                .map(|(key, _)| key.into()),
+        );
+    }
+    let foreign = volumes.iter().filter(|(_, volume)| match volume {
+        VaggaVolumeConfig::Snapshot(snapshot) => snapshot.container.is_some(),
+        _ => matches!(
+            volume,
+            VaggaVolumeConfig::Container(_) | VaggaVolumeConfig::VaggaBin
+        ),
+    });
+    keys.extend(foreign.map(|(point, _)| format!("volumes.{}", point.display())));
+    keys
 }
 
 /// Gives each process its host name, aliases, extra hosts and name servers.
@@ -52,15 +106,12 @@ pub fn apply_host_names(processes: &mut [PlannedReleaseProcess]) {
         let Some(network) = &process.info.network else {
             continue;
         };
+        let has_own_name = !process.is_on_demand() && !process.is_copy();
+        let production = &mut process.info.production;
         // A one-off command must reach the service under that name, not itself.
-        if !process.is_on_demand() && !process.is_copy() {
-            process.settings.hostname.clone_from(&network.hostname);
-        }
-        process.settings.resolver = network.resolver_overrides();
-        process.settings.has_hostname_variable = process.is_from_compose();
-        process.settings.extra_hosts.clone_from(&network.hosts);
-        process
-            .settings
+        production.hostname = network.hostname.clone().filter(|_| has_own_name);
+        production.extra_hosts.clone_from(&network.hosts);
+        production
             .extra_hosts
             .retain(|_, ip| ip != HOST_GATEWAY && *ip != network.ip && !service_by_ip.contains_key(ip));
     }
@@ -95,12 +146,7 @@ pub fn check(
         }
     }
     for service in &deployed {
-        for invalid in service
-            .limits
-            .invalid_values
-            .iter()
-            .chain(&service.privileges.invalid_values)
-        {
+        for invalid in &service.differences.invalid_values {
             problems.add(invalid.to_line(), "Correct the value.");
         }
         for invalid in service.mounts.iter().filter_map(|mount| mount.as_ref().err()) {
@@ -113,9 +159,19 @@ pub fn check(
         }
     }
     check_keys(file, processes, problems);
-    for process in processes.iter().filter(|process| !process.is_on_demand()) {
+}
+
+/// Adapts each process to production, and reports the keys of `vagga.yaml` that its release would lack.
+pub fn apply(
+    project: &VaggaProject,
+    file: &ApplicationDeployFile,
+    processes: &mut [PlannedReleaseProcess],
+    problems: &mut DeploymentProblems,
+) {
+    for process in processes {
+        let keys = adapt_spec(project, process);
         let name = &process.original_name;
-        for key in unsupported_vagga_keys(project, process) {
+        for key in keys.iter().filter(|_| !process.is_on_demand()) {
             problems.ask_to_accept(
                 file,
                 [format!("{key}:{name}")],
@@ -124,32 +180,6 @@ pub fn check(
             );
         }
     }
-}
-
-fn unsupported_vagga_keys(project: &VaggaProject, process: &PlannedReleaseProcess) -> Vec<String> {
-    let info = &process.info;
-    let container = project.config.containers.get(&info.container);
-    let shared = container.into_iter().flat_map(|container| &container.volumes);
-    let volumes = BTreeMap::from_iter(shared.chain(&info.volumes));
-    let mut keys = Vec::from_iter((info.pid1mode == Pid1Mode::wait_all_children).then(|| "pid1mode".into()));
-    for (key, is_set) in [
-        ("ulimits", !info.ulimits.is_empty()),
-        ("max-restarts", info.max_restarts.is_some()),
-        ("unset-environ", !info.unset_environ.is_empty()),
-    ] {
-        keys.extend(is_set.then(|| key.into()));
-    }
-    for (point, volume) in volumes {
-        let is_foreign = match volume {
-            VaggaVolumeConfig::Snapshot(snapshot) => snapshot.container.is_some(),
-            _ => matches!(
-                volume,
-                VaggaVolumeConfig::Container(_) | VaggaVolumeConfig::VaggaBin
-            ),
-        };
-        keys.extend(is_foreign.then(|| format!("volumes.{}", point.display())));
-    }
-    keys
 }
 
 /// Adds one difference for each unsupported key, with an entry for each service and value.
@@ -164,7 +194,7 @@ fn check_keys(
             continue;
         };
         for setting in service
-            .unsupported
+            .differences
             .refused_in_production
             .iter()
             .chain(&process.proxy.access_rules)
@@ -202,7 +232,7 @@ fn check_keys(
 /// Refuses a release that would lack a declared file, command or value.
 pub fn check_inputs(processes: &[PlannedReleaseProcess], problems: &mut DeploymentProblems) {
     let services = processes.iter().filter_map(|process| process.declared());
-    let dropped = services.flat_map(|service| service.dropped_inputs());
+    let dropped = services.flat_map(|service| &service.differences.dropped_inputs);
     for line in BTreeSet::from_iter(dropped.map(|input| input.to_line())) {
         problems.add(
             line,

@@ -14,7 +14,7 @@ use vagga_base::ids::ContainerIdMaps;
 use vagga_base::selection::ProjectFileSelection;
 use vagga_compose::ComposeProject;
 use vagga_compose::variables::ComposeHostInputs;
-use vagga_project::config::{ContainerCommandConfig, VaggaProject};
+use vagga_project::config::{ServiceSpec, VaggaProject};
 use vagga_project::container::account::ImageUserAccount;
 use vagga_project::storage::ImageStartupConfig;
 use vagga_run::planning::image_command;
@@ -104,10 +104,7 @@ pub struct ImageFacts {
 
 impl ImageFacts {
     /// Returns `info` with the program and the user that it has in this image.
-    pub fn resolve_command(
-        &self,
-        info: &ContainerCommandConfig,
-    ) -> Result<ContainerCommandConfig, VaggaError> {
+    pub fn resolve_command(&self, info: &ServiceSpec) -> Result<ServiceSpec, VaggaError> {
         image_command::resolve_startup(info, &self.startup, &self.ids, &[], |user| {
             self.files.find_user(user)
         })

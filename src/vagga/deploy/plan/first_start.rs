@@ -36,7 +36,7 @@ pub fn check_image_files(
         .processes
         .get(name)
         .and_then(|running| running.traits.as_ref());
-    for (point, mount) in &service.settings.mounts {
+    for (point, mount) in &service.mounts {
         let ReleaseMount::Volume(volume) = mount else {
             continue;
         };
@@ -158,7 +158,7 @@ fn embedded_password(
     if !variable.ends_with("_FILE") {
         return (!has_secret(value)).then(|| value.clone());
     }
-    let (point, mount) = enclosing_mount(&service.settings.mounts, value.as_ref())?;
+    let (point, mount) = enclosing_mount(&service.mounts, value.as_ref())?;
     let path = PathBuf::from_iter(
         mount
             .code_source()?
@@ -182,7 +182,7 @@ fn password_fingerprint(
     variable: &str,
 ) -> Option<String> {
     let path = service.info.environ.get(variable);
-    let encrypted = match path.and_then(|path| service.settings.mounts.get(Path::new(path))) {
+    let encrypted = match path.and_then(|path| service.mounts.get(Path::new(path))) {
         Some(ReleaseMount::SecretFile { id }) => release.secret_variables.get(id),
         _ => release.secrets.get(variable),
     };

@@ -112,7 +112,7 @@ fn check_external_hosts(
     for process in processes.iter().filter(|process| !process.is_copy()) {
         let Some(network) = process
             .declared()
-            .and_then(|declared| declared.network.external_networks.first())
+            .and_then(|declared| declared.external_networks.first())
         else {
             continue;
         };
@@ -176,23 +176,25 @@ fn assign_host_gateway(
     context: &DeploymentContext,
     problems: &mut DeploymentProblems,
 ) {
-    let declared = process
-        .compose
-        .iter()
-        .flat_map(|declared| declared.network.extra_hosts.iter().flatten());
     let configured = process.info.network.iter().flat_map(|network| &network.hosts);
-    let hosts = declared.map(|(name, address)| (name, address)).chain(configured);
-    let names = BTreeSet::from_iter(
-        hosts
-            .filter(|(_, address)| *address == HOST_GATEWAY)
-            .map(|(name, _)| name.clone()),
+    let configured = configured.filter(|(_, address)| *address == HOST_GATEWAY);
+    let mut names = BTreeSet::from_iter(configured.map(|(name, _)| name.clone()));
+    names.extend(
+        process
+            .declared()
+            .into_iter()
+            .flat_map(|declared| declared.gateway_names()),
     );
     let gateway = context
         .node_address(0)
         .filter(|_| !context.deployed.host_ports.is_empty());
     for name in names {
         if let Some(gateway) = gateway {
-            process.settings.extra_hosts.insert(name, gateway.to_string());
+            process
+                .info
+                .production
+                .extra_hosts
+                .insert(name, gateway.to_string());
             continue;
         }
         let problem = format!(

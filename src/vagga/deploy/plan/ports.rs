@@ -70,8 +70,8 @@ fn declared_ports(process: &PlannedReleaseProcess, context: &DeploymentContext) 
     let info = &process.info;
     let configured = context.file.config.ports.get(&process.name).copied();
     let socket = info.common.pass_tcp_socket.as_deref().and_then(port_of);
-    let ready = info.ready.iter().flat_map(|check| &check.tcp);
-    let health = info.health.iter().flat_map(|check| &check.tcp);
+    let ready = info.checks.ready.iter().flat_map(|check| &check.tcp);
+    let health = info.checks.health.iter().flat_map(|check| &check.tcp);
     let tcp_checks = ready.chain(health).filter_map(|address| port_of(address));
     let mut ports = [
         with_origin(configured, Origin::Declared("`ports` in the deploy file")),
@@ -128,6 +128,7 @@ fn exposed_ports(
 pub fn health_url_port(service: &PlannedReleaseProcess, context: &DeploymentContext) -> Option<u16> {
     let image = context.images.get(&service.info.container)?;
     let command = service_defaults::apply_startup(&service.info, &image.startup)
+        .checks
         .healthcheck?
         .command?;
     command_line::words(&command).into_iter().find_map(|word| {
@@ -160,7 +161,7 @@ fn guessed_ports(process: &PlannedReleaseProcess) -> Vec<Decision<u16>> {
     let program_default = Origin::Inferred("the program's default");
     ports.extend(with_origin(servers::default_port(&info.run), program_default));
     // The port lets a TCP check replace `pg_isready`, which passes before the database has been initialized.
-    if info.healthcheck.is_some()
+    if info.checks.healthcheck.is_some()
         && postgres::is_server(info)
         && postgres::uses_default_port(&info.run, |name| variable(name).is_some())
     {
@@ -184,8 +185,8 @@ pub fn port_option(words: &[&str]) -> Option<u16> {
 }
 
 pub fn http_check(process: &PlannedReleaseProcess) -> Option<u16> {
-    let ready = process.info.ready.iter().flat_map(|check| &check.http);
-    let health = process.info.health.iter().flat_map(|check| &check.http);
+    let ready = process.info.checks.ready.iter().flat_map(|check| &check.http);
+    let health = process.info.checks.health.iter().flat_map(|check| &check.http);
     ready.chain(health).find_map(|target| port_of(target))
 }
 

@@ -1,19 +1,19 @@
 //! One service, job or command of a release while it is planned.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::rc::Rc;
 
 use common::application::process::{ReleaseProcess, ReleaseProcessKind};
 use vagga_base::anonymous_volume::AnonymousVolumeOwner;
 use vagga_compose::model::ComposeService;
-use vagga_project::config::ContainerCommandConfig;
+use vagga_project::config::ServiceSpec;
 use vagga_run::planning::service_mounts::DefaultMountConvention;
 
 use super::record::{ServiceRecord, UpdateOrder};
 use crate::known_programs::data_stores;
 use crate::known_programs::traefik::ProxyLabels;
-use crate::lithos::release_mounts::CheckoutMount;
-use crate::lithos::release_settings::ReleaseSettings;
+use crate::lithos::release_mounts::{CheckoutMount, ReleaseMounts};
 
 #[derive(Clone)]
 pub struct PlannedReleaseProcess {
@@ -30,22 +30,19 @@ pub struct PlannedReleaseProcess {
     pub proxy: ProxyLabels,
     /// Whether the project itself declares or awaits the `healthcheck`.
     pub requests_healthcheck: bool,
-    /// The definition from `vagga.yaml`, which later steps adapt to production.
-    pub info: ContainerCommandConfig,
+    /// The project's definition, which later steps adapt to production.
+    pub info: ServiceSpec,
     pub record: ServiceRecord,
     /// The entry of the release's manifest. [`Self::apply_record`] sets the fields that the record determines.
     pub release: ReleaseProcess,
-    /// The further settings of the container file.
-    pub settings: ReleaseSettings,
+    /// These mounts replace the `volumes` of `info`.
+    pub mounts: ReleaseMounts,
+    /// Project directories that are copied over the files of the image, by their path in the image.
+    pub merged_dirs: BTreeMap<PathBuf, PathBuf>,
 }
 
 impl PlannedReleaseProcess {
-    pub(super) fn new(
-        name: &str,
-        command: &str,
-        kind: ReleaseProcessKind,
-        info: &ContainerCommandConfig,
-    ) -> Self {
+    pub(super) fn new(name: &str, command: &str, kind: ReleaseProcessKind, info: &ServiceSpec) -> Self {
         PlannedReleaseProcess {
             name: name.into(),
             original_name: name.into(),
@@ -62,7 +59,8 @@ impl PlannedReleaseProcess {
                 instances: 1,
                 ..ReleaseProcess::default()
             },
-            settings: ReleaseSettings::default(),
+            mounts: ReleaseMounts::new(),
+            merged_dirs: BTreeMap::new(),
         }
     }
 
@@ -103,7 +101,7 @@ impl PlannedReleaseProcess {
 
     /// Returns the mounts of checkouts, with their mount points.
     pub fn checkouts(&self) -> impl Iterator<Item = (&PathBuf, &CheckoutMount)> {
-        let mounts = self.settings.mounts.iter();
+        let mounts = self.mounts.iter();
         mounts.filter_map(|(point, mount)| Some((point, mount.checkout()?)))
     }
 
@@ -124,7 +122,7 @@ impl PlannedReleaseProcess {
     pub(super) fn apply_record(&mut self) {
         let record = &self.record;
         if let Some(readiness) = &record.readiness {
-            self.info.ready = Some(readiness.value.clone());
+            self.info.checks.ready = Some(readiness.value.clone());
         }
         let order = record.update_order.as_ref().map(|order| order.value);
         let volumes = record.volumes.iter();

@@ -86,14 +86,10 @@ pub fn adapt(
     declarations::check_inputs(processes, problems);
     loopback::rewrite(processes, context);
     declarations::check(project, context.file, processes, problems);
+    declarations::apply(project, context.file, processes, problems);
     declarations::apply_host_names(processes);
     networks::assign(processes, context, problems);
-    processes.iter_mut().for_each(declarations::apply_limits);
     for process in processes.iter_mut() {
-        if let Some(container) = project.config.containers.get(&process.info.container) {
-            let own = std::mem::replace(&mut process.info.volumes, container.volumes.clone());
-            process.info.volumes.extend(own);
-        }
         if !matches!(process.info.run, CommandScriptOrArgv::Image(_)) {
             process
                 .info

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::path::{Component, Path, PathBuf};
 
+use common::service::TmpfsVolumeOptions;
 use vagga_base::failure::VaggaError;
 use vagga_base::selection::ProjectFileSelection;
-use vagga_project::config::volume::TmpfsVolumeOptions;
 use vagga_project::config::{CommandScriptOrArgv, VaggaVolumeConfig};
 
 use super::facts::CheckoutFacts;

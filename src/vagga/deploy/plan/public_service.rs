@@ -137,7 +137,7 @@ fn check_host_proxies(
     for service in services {
         let name = &service.name;
         let is_proxy = service.declared().is_some_and(|declared| {
-            declared.network.uses_host_network()
+            service.info.network.is_none()
                 && proxies::is_proxy(name, declared.image.as_deref().unwrap_or_default())
         });
         let is_accepted = file.ignores(&format!("network_mode:{name}=host"));

@@ -8,7 +8,7 @@
 //! public, a known database, or awaited with `service_healthy`.
 
 use common::application::process::UnhealthyAction;
-use vagga_project::config::command::{ServiceHealthcheckConfig, ServiceReadinessCheck};
+use common::service::{ServiceHealthcheckConfig, ServiceReadinessCheck};
 use vagga_run::planning::service_defaults;
 use vagga_run::supervision::healthcheck::HealthcheckSchedule;
 
@@ -23,10 +23,13 @@ pub fn assign(service: &mut PlannedReleaseProcess, context: &DeploymentContext) 
     let config = &context.file.config;
     // The `healthcheck` of the service or its image, unless `ready` or `health` replaces it.
     let image = context.images.get(&service.info.container);
-    let available =
-        image.and_then(|image| service_defaults::apply_startup(&service.info, &image.startup).healthcheck);
-    let needs_check = service.info.ready.is_none() && service.info.common.pass_tcp_socket.is_none();
-    let mut readiness = match &service.info.ready {
+    let available = image.and_then(|image| {
+        service_defaults::apply_startup(&service.info, &image.startup)
+            .checks
+            .healthcheck
+    });
+    let needs_check = service.info.checks.ready.is_none() && service.info.common.pass_tcp_socket.is_none();
+    let mut readiness = match &service.info.checks.ready {
         Some(check) => Some(Origin::Declared("`ready`").of(check.clone())),
         None if !needs_check => None,
         None if service.is_from_compose() => compose_default(service, available.as_deref(), context),
@@ -52,15 +55,15 @@ pub fn assign(service: &mut PlannedReleaseProcess, context: &DeploymentContext) 
     if let Some(check) = healthcheck {
         assign_liveness_check(service, check);
     }
-    if service.info.health.is_some() && config.restart_unhealthy == Some(false) {
+    if service.info.checks.health.is_some() && config.restart_unhealthy == Some(false) {
         service.release.on_unhealthy = Some(UnhealthyAction::Report);
     }
-    service.settings.reports_health = service.release.on_unhealthy.is_some();
+    service.info.production.reports_health = service.release.on_unhealthy.is_some();
 }
 
 fn assign_liveness_check(service: &mut PlannedReleaseProcess, check: &ServiceHealthcheckConfig) {
     let liveness = HealthcheckSchedule::new(check).liveness_check(check.command.clone());
-    service.info.health = Some(Box::new(liveness));
+    service.info.checks.health = Some(Box::new(liveness));
     let has_data = service.is_known_database() || service.release.is_replicated;
     service.release.on_unhealthy = Some(if has_data {
         UnhealthyAction::Report
@@ -89,7 +92,7 @@ fn combine(
 }
 
 fn declares_check_command(service: &PlannedReleaseProcess) -> bool {
-    let check = service.info.healthcheck.as_ref();
+    let check = service.info.checks.healthcheck.as_ref();
     check.is_some_and(|check| !check.disable && check.command.is_some())
 }
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use common::lithos_config::set_aside::FileProtection;
-use vagga_project::config::command::ServiceReadinessCheck;
+use common::service::ServiceReadinessCheck;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Origin {

@@ -29,7 +29,7 @@ pub fn check(file: &ApplicationDeployFile, services: &[&str]) -> Result<(), Vagg
 
 /// lithos would name the container `db-0` on every node, and resolve that name to the container's own address.
 pub fn set_hostname(service: &mut PlannedReleaseProcess) {
-    if service.release.is_replicated && service.settings.hostname.is_none() {
-        service.settings.hostname = Some(format!("{}-replica", service.name.replace('_', "-")));
+    if service.release.is_replicated && service.info.production.hostname.is_none() {
+        service.info.production.hostname = Some(format!("{}-replica", service.name.replace('_', "-")));
     }
 }

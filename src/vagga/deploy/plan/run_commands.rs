@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use common::application::process::{
     ENTRYPOINT_COMMAND_PREFIX, RUN_COMMAND_PREFIX, ReleaseProcessKind, is_process_name,
 };
-use vagga_project::config::command::ImageEntrypointOptions;
+use common::service::ImageEntrypointOptions;
 use vagga_project::config::{CommandScriptOrArgv, VaggaProject};
 
 use super::facts::ImageFacts;
@@ -89,8 +89,8 @@ fn command_like(
     process.original_name.clone_from(&original.original_name);
     process.info.run = run;
     process.info.common = Default::default();
-    process.info.ready = None;
-    process.info.health = None;
+    process.info.checks.ready = None;
+    process.info.checks.health = None;
     process
 }
 

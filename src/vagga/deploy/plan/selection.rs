@@ -18,8 +18,8 @@ use common::application::process::{ReleaseProcessKind, is_process_name};
 use common::escape::shell_quote_if_needed;
 use vagga_base::failure::VaggaError;
 use vagga_project::config::{
-    CommandScriptOrArgv, ContainerCommandConfig, ProjectCommandConfig, ProjectConfig, ServiceCommandConfig,
-    ServiceGroupConfig, VaggaProject, VaggaVolumeConfig, references,
+    CommandScriptOrArgv, ProjectCommandConfig, ProjectConfig, ServiceCommandConfig, ServiceGroupConfig,
+    ServiceSpec, VaggaProject, VaggaVolumeConfig, references,
 };
 
 use super::jobs;
@@ -210,7 +210,7 @@ impl<'a> ReleasePlanner<'a, '_> {
                     let mut process = self.group_member(name, (child, group), info);
                     let own = self.add_prerequisites(&info.common.prerequisites)?;
                     process.release.after =
-                        [after.clone(), own, info.dependencies().cloned().collect()].concat();
+                        [after.clone(), own, info.dependencies.all().cloned().collect()].concat();
                     self.add(process)?;
                 }
             }
@@ -253,7 +253,7 @@ impl<'a> ReleasePlanner<'a, '_> {
         &self,
         command: &'a str,
         child: (&str, &ServiceGroupConfig),
-        info: &ContainerCommandConfig,
+        info: &ServiceSpec,
     ) -> PlannedReleaseProcess {
         let kind = match info.job {
             true => ReleaseProcessKind::Job,
@@ -292,6 +292,7 @@ impl<'a> ReleasePlanner<'a, '_> {
                     .is_some_and(|declared| !declared.exposed_ports().is_empty())
                 || process
                     .info
+                    .checks
                     .healthcheck
                     .as_ref()
                     .is_some_and(|check| !check.disable)
@@ -354,7 +355,7 @@ impl<'a> ReleasePlanner<'a, '_> {
     }
 
     /// Returns the project's `!Command`s.
-    fn commands(&self) -> impl Iterator<Item = (&'a str, &'a ContainerCommandConfig)> + use<'a> {
+    fn commands(&self) -> impl Iterator<Item = (&'a str, &'a ServiceSpec)> + use<'a> {
         self.config
             .commands
             .iter()
@@ -387,7 +388,7 @@ impl<'a> ReleasePlanner<'a, '_> {
                 };
                 if sources.iter().all(|source| source.name != *child) {
                     let mut process = self.group_member(name, (child, group), info);
-                    process.release.after = info.dependencies().cloned().collect();
+                    process.release.after = info.dependencies.all().cloned().collect();
                     sources.push(process);
                 }
             }
@@ -448,15 +449,15 @@ impl<'a> ReleasePlanner<'a, '_> {
     fn convert(&mut self, index: usize, kind: ReleaseProcessKind) -> &mut PlannedReleaseProcess {
         let process = &mut self.processes[index];
         process.release.kind = kind;
-        process.info.ready = None;
-        process.info.health = None;
+        process.info.checks.ready = None;
+        process.info.checks.health = None;
         process
     }
 
     fn add_command_job(
         &mut self,
         command: &'a str,
-        info: &ContainerCommandConfig,
+        info: &ServiceSpec,
         arguments: &[&str],
         kind: ReleaseProcessKind,
     ) -> Result<(), Refusal> {
@@ -501,7 +502,7 @@ impl<'a> ReleasePlanner<'a, '_> {
             }
             run => *run = CommandScriptOrArgv::Command(arguments.clone()),
         }
-        job.info.healthcheck = None;
+        job.info.checks.healthcheck = None;
         job.info.common.pass_tcp_socket = None;
         job.release.is_setup = false;
         job.release.schedule = None;
@@ -617,7 +618,7 @@ impl<'a> ReleasePlanner<'a, '_> {
             };
             let replicas = process
                 .declared()
-                .and_then(|declared| declared.limits.replicas)
+                .and_then(|declared| declared.replicas)
                 .filter(applies);
             process.release.instances = config
                 .instances
@@ -673,7 +674,7 @@ impl<'a> ReleasePlanner<'a, '_> {
 
     /// Returns whether a command would damage production data: it initializes a volume, or it expects the
     /// services of an isolated network, as tests do.
-    fn is_local_only(&self, name: &str, info: &ContainerCommandConfig) -> bool {
+    fn is_local_only(&self, name: &str, info: &ServiceSpec) -> bool {
         let mut prerequisites = info
             .common
             .prerequisites
@@ -761,7 +762,6 @@ impl<'a> ReleasePlanner<'a, '_> {
             }
         }
         for process in &mut self.processes {
-            process.settings.has_restart_backoff = process.is_service();
             process.release.memory = memory
                 .get(&process.name)
                 .or(memory.get(&process.original_name))

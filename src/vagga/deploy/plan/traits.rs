@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use common::application::process::{DeployedApplication, ServiceTraits};
+use common::service::ServiceRestartPolicy;
 
 use super::process::PlannedReleaseProcess;
 
@@ -34,8 +35,8 @@ pub fn assign(service: &mut PlannedReleaseProcess) {
         password_digests: record.password_digests.clone(),
         start_timeout_secs: declared_timeout_secs
             .or_else(|| start_timeout(service)?.as_secs().try_into().ok()),
-        healthy_dependencies: deployed(&service.info.after),
-        restarts_with: deployed(&service.info.restart_with),
+        healthy_dependencies: deployed(&service.info.dependencies.after),
+        restarts_with: deployed(&service.info.dependencies.restart_with),
         stays_exited: stays_exited(service),
         proxy_ports: record.proxy_ports.clone(),
         aliases: record.aliases.clone(),
@@ -61,12 +62,16 @@ pub fn keep_embedded_aliases(processes: &mut [PlannedReleaseProcess], deployed: 
         traits.embedded_aliases = Some(kept);
     }
     for process in processes {
-        process.settings.host_aliases.clone_from(&services_by_alias);
+        process
+            .info
+            .production
+            .host_aliases
+            .clone_from(&services_by_alias);
     }
 }
 
 fn start_timeout(service: &PlannedReleaseProcess) -> Option<Duration> {
-    let own_timeout = service.info.ready.as_ref().map(|check| check.timeout);
+    let own_timeout = service.info.checks.ready.as_ref().map(|check| check.timeout);
     match own_timeout.filter(|timeout| *timeout != DEFAULT_READY_TIMEOUT) {
         // After a start timeout, the service keeps running. After a readiness timeout, it would be rolled back.
         Some(timeout) => service.record.writes_volume().then_some(timeout),
@@ -85,11 +90,7 @@ fn start_timeout(service: &PlannedReleaseProcess) -> Option<Duration> {
 /// make one, as certbot's image shows.
 fn stays_exited(service: &PlannedReleaseProcess) -> bool {
     let is_server = super::ports::has_declared_port(service) || service.record.readiness.is_some();
-    let always_restarts = |policy: &str| ["always", "unless-stopped", "any"].contains(&policy);
-    !is_server
-        && service
-            .declared()
-            .is_some_and(|declared| !declared.restart.as_deref().is_some_and(always_restarts))
+    !is_server && service.declared().is_some() && service.info.restart != ServiceRestartPolicy::always
 }
 
 /// A command or a URL can contain a password, so the description has neither.

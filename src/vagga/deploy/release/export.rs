@@ -112,7 +112,10 @@ pub fn upload(
 /// can contain a password.
 fn check_digests(process: &PlannedReleaseProcess) -> BTreeMap<String, String> {
     let info = &process.info;
-    let checks = [("readiness", json!(info.ready)), ("liveness", json!(info.health))];
+    let checks = [
+        ("readiness", json!(info.checks.ready)),
+        ("liveness", json!(info.checks.health)),
+    ];
     checks
         .into_iter()
         .filter(|(_, check)| process.is_service() && !check.is_null())
@@ -180,10 +183,7 @@ impl ApplicationReleaseExport<'_> {
                 top_images: &top_images,
                 files: &self.plan.files,
             };
-            let contents = if members
-                .clone()
-                .any(|member| !member.settings.merged_dirs.is_empty())
-            {
+            let contents = if members.clone().any(|member| !member.merged_dirs.is_empty()) {
                 " with the project's files"
             } else {
                 ""

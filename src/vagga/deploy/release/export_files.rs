@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use common::service::RootfsWriteMode;
 use sys::fs::{CopyFilterDecision, CopyPermissionPolicy, DirTreeCopyOptions, FileKind, copy_selected};
 use sys::path::ConfinedRootDir;
 use vagga_base::selection::ProjectFileSelection;
-use vagga_project::config::command::RootfsWriteMode;
 use vagga_project::images::build::step::files::copy::FIXED_TIME;
 
 use crate::lithos::image_split::SplitImage;
@@ -27,13 +27,11 @@ pub struct ReleaseImageFiles<'a> {
 impl ReleaseImageFiles<'_> {
     /// Adds everything that the mounts of `processes` need.
     pub fn add(&self, processes: &[&PlannedReleaseProcess]) -> io::Result<()> {
-        let settings = processes.iter().map(|process| &process.settings);
-        for (target, source) in
-            BTreeSet::from_iter(settings.clone().flat_map(|settings| &settings.merged_dirs))
+        for (target, source) in BTreeSet::from_iter(processes.iter().flat_map(|process| &process.merged_dirs))
         {
             self.copy(source, target, FileOwner::ROOT)?;
         }
-        let mounts = settings.flat_map(|settings| settings.mounts.values());
+        let mounts = processes.iter().flat_map(|process| process.mounts.values());
         for copy in BTreeSet::from_iter(mounts.filter_map(ReleaseMount::project_copy)) {
             let target = copy.image_path();
             self.copy(&copy.source, &target, copy.owner)?;
@@ -107,7 +105,7 @@ impl ReleaseImageFiles<'_> {
 
 /// Returns the image paths of the mount points that lithos cannot create, and whether each is a file.
 fn read_only_mount_points(process: &PlannedReleaseProcess) -> Vec<(PathBuf, bool)> {
-    let mounts = &process.settings.mounts;
+    let mounts = &process.mounts;
     let image_path = |point: &Path| match enclosing_mount(mounts, point.parent()?) {
         Some((
             above,

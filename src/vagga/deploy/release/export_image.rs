@@ -10,12 +10,12 @@ use std::path::{Path, PathBuf};
 use common::application::process::ReleaseProcessKind;
 use common::lithos_config::container::{PRIVATE_CONTAINER_FILES_DIR, container_file_path};
 use common::lithos_config::{ConfiguredProcessKind, LithosContainerConfig};
+use common::service::ServiceSpec;
 use sys::fs::FileKind;
 use sys::path::ConfinedRootDir;
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
 use vagga_base::ids::{self, ContainerIdMaps};
 use vagga_base::selection::ProjectFileSelection;
-use vagga_project::config::command::ContainerCommandConfig;
 use vagga_project::config::{ProjectCommandConfig, ProjectConfig, VaggaContainerConfig, VaggaProject};
 use vagga_project::storage::ContainerImage;
 use vagga_run::planning::image_command;
@@ -24,7 +24,6 @@ use super::export_files::ReleaseImageFiles;
 use crate::lithos::export_cache::CachedImageExport;
 use crate::lithos::image_split::SplitImage;
 use crate::lithos::release_mounts::{ReleaseMount, enclosing_mount};
-use crate::lithos::release_settings::ReleaseSettings;
 use crate::lithos::translate::{LithosExportContainer, ResolvedProcess, container_file};
 use crate::lithos::{
     LithosExportableCommand, file_owners, health_checks, process_with_init_commands, resolve_argv,
@@ -76,14 +75,14 @@ impl ReleaseImageExport<'_> {
         };
         let mut optional_names = BTreeSet::new();
         for (process, command) in self.processes.iter().zip(&commands) {
-            let info = self.with_image_defaults(command, &process.settings, &ids)?;
+            let info = self.with_image_defaults(command, &ids)?;
             let path = process
                 .release
                 .environ
                 .get("PATH")
                 .or(info.environ.get("PATH"))
                 .cloned();
-            let argv = |_: &str, info: &ContainerCommandConfig| {
+            let argv = |_: &str, info: &ServiceSpec| {
                 self.command_line(process, &container, info, path.as_ref(), &root)
             };
             let context = (self.project, original, &root);
@@ -92,7 +91,7 @@ impl ReleaseImageExport<'_> {
             match process_with_init_commands(context, command, info, has_service || is_optional, &argv, notes)
             {
                 Ok(resolved) => input.processes.push(ResolvedProcess {
-                    settings: Some(&process.settings),
+                    release_mounts: Some(&process.mounts),
                     ..resolved
                 }),
                 Err(failure) if is_optional => log::info!("{failure}; the command is not deployed"),
@@ -119,16 +118,18 @@ impl ReleaseImageExport<'_> {
     fn with_image_defaults(
         &self,
         command: &LithosExportableCommand,
-        settings: &ReleaseSettings,
         ids: &ContainerIdMaps,
-    ) -> Result<ContainerCommandConfig, VaggaError> {
+    ) -> Result<ServiceSpec, VaggaError> {
         let mut info = health_checks::with_service_defaults(command, self.image)?;
         file_owners::check(self.project, &command.name, &info, self.image, ids)?;
         // A liveness check keeps s6-overlay from becoming PID 1, but one that stands for a `healthcheck` must not.
-        let reported_check = info.health.take_if(|_| settings.reports_health);
+        let reported_check = info
+            .checks
+            .health
+            .take_if(|_| command.info.production.reports_health);
         let (mut info, _) =
             image_command::resolve(&info, self.image, ids, &[]).map_err(|e| e.with_context(&command.name))?;
-        info.health = info.health.or(reported_check);
+        info.checks.health = info.checks.health.or(reported_check);
         let work_dir = Path::new(PROJECT_DIR).join(info.work_dir.take().unwrap_or_default());
         info.work_dir = Some(work_dir.components().collect());
         Ok(info)
@@ -181,13 +182,13 @@ impl ReleaseImageExport<'_> {
         &self,
         process: &PlannedReleaseProcess,
         container: &VaggaContainerConfig,
-        info: &ContainerCommandConfig,
+        info: &ServiceSpec,
         search_path: Option<&String>,
         root: &ConfinedRootDir,
     ) -> Result<Vec<String>, VaggaError> {
         let name = &process.name;
         let environ = BTreeMap::from_iter(search_path.map(|path| ("PATH".to_owned(), path.clone())));
-        let has_program = |path: &Path| self.has_program(path, &process.settings, root);
+        let has_program = |path: &Path| self.has_program(path, process, root);
         let mut argv = resolve_argv(name, container, info, &environ, |path| {
             has_program(path) == Some(true)
         })?;
@@ -206,7 +207,12 @@ impl ReleaseImageExport<'_> {
     }
 
     /// Returns whether the container will have the executable `path`, or `None` if only a node can check that.
-    fn has_program(&self, path: &Path, settings: &ReleaseSettings, root: &ConfinedRootDir) -> Option<bool> {
+    fn has_program(
+        &self,
+        path: &Path,
+        process: &PlannedReleaseProcess,
+        root: &ConfinedRootDir,
+    ) -> Option<bool> {
         // A symlink in the project counts as executable, and so does every path through it.
         let is_executable_project_file = |file: &Path| {
             let stat = ConfinedRootDir::open(&self.project.root).and_then(|project| project.lstat(file));
@@ -220,7 +226,7 @@ impl ReleaseImageExport<'_> {
             file.is_ok_and(|file| file.ancestors().any(is_executable_project_file))
         };
         let has_parent_dir = |path: &Path| path.iter().any(|part| part == "..");
-        let mount = enclosing_mount(&settings.mounts, path);
+        let mount = enclosing_mount(&process.mounts, path);
         if let Some((point, ReleaseMount::ProjectFiles { copy, .. })) =
             mount.filter(|_| !has_parent_dir(path))
         {
@@ -231,15 +237,15 @@ impl ReleaseImageExport<'_> {
             return is_in_project((point, &source)).then_some(true);
         }
         let in_image = root.stat(path).map(|stat| stat.mode & 0o111 != 0);
-        if matches!(in_image, Ok(true)) || settings.merged_dirs.iter().any(is_in_project) {
+        if matches!(in_image, Ok(true)) || process.merged_dirs.iter().any(is_in_project) {
             return Some(true);
         }
         let leaves_image = |target: PathBuf| {
             has_parent_dir(&target)
-                || settings
+                || process
                     .mounts
                     .keys()
-                    .chain(settings.merged_dirs.keys())
+                    .chain(process.merged_dirs.keys())
                     .any(|point| target.starts_with(point))
         };
         let mut link_targets = path

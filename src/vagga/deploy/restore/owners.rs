@@ -5,7 +5,7 @@ use sys::namespace::{UidGidMapRange, UserNamespaceIdMap};
 use vagga_base::failure::VaggaError;
 use vagga_base::ids;
 use vagga_base::options::ContainerRebuildPolicy;
-use vagga_project::config::{CommandScriptOrArgv, ContainerCommandConfig, VaggaProject, VaggaVolumeConfig};
+use vagga_project::config::{CommandScriptOrArgv, ServiceSpec, VaggaProject, VaggaVolumeConfig};
 use vagga_project::images::build;
 use vagga_project::storage::ProjectStorage;
 use vagga_run::planning::image_command;
@@ -71,7 +71,7 @@ impl OwnerTranslation {
     pub fn for_service(
         project: &VaggaProject,
         storage: &ProjectStorage,
-        service: &ContainerCommandConfig,
+        service: &ServiceSpec,
         backup: &ListedBackup,
         build_mode: ContainerRebuildPolicy,
     ) -> Result<OwnerTranslation, VaggaError> {

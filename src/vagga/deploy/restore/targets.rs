@@ -8,7 +8,7 @@ use sys::fs::FileKind;
 use vagga_base::anonymous_volume::AnonymousVolumeOwner;
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
 use vagga_project::config::{
-    ContainerCommandConfig, ProjectCommandConfig, ProjectConfig, VaggaProject, VaggaVolumeConfig,
+    ProjectCommandConfig, ProjectConfig, ServiceSpec, VaggaProject, VaggaVolumeConfig,
 };
 use vagga_project::images::build;
 use vagga_project::storage::{ImageStartupConfig, ProjectStorage};
@@ -42,7 +42,7 @@ enum DevelopmentPlace<'a> {
 struct DevelopmentService<'a> {
     name: &'a str,
     volume_owner: AnonymousVolumeOwner<'a>,
-    info: &'a ContainerCommandConfig,
+    info: &'a ServiceSpec,
     mounts: BTreeMap<&'a PathBuf, &'a VaggaVolumeConfig>,
 }
 
@@ -81,7 +81,7 @@ impl<'a> DevelopmentService<'a> {
 
 fn services<'a>(config: &'a ProjectConfig) -> Vec<DevelopmentService<'a>> {
     let mut all = Vec::new();
-    let mut add = |name: &'a str, volume_owner, info: &'a ContainerCommandConfig| {
+    let mut add = |name: &'a str, volume_owner, info: &'a ServiceSpec| {
         let inherited = config
             .containers
             .get(&info.container)

@@ -1,17 +1,17 @@
 //! Validates the keys that relate the services of a `!Supervise` group to each other, such as `after` and
 //! `ready`. The checks do no I/O or name resolution.
 
-use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
 use common::daemon::http_check::HttpCheckTarget;
 use common::lithos_config::rlimits::RESOURCES;
+use common::service::{
+    CommandScriptOrArgv, Pid1Mode, ServiceReadinessCheck, ServiceRestartPolicy, ServiceSpec,
+};
 use sys::process::signal_by_name;
 
-use super::command::{
-    CommandScriptOrArgv, ContainerCommandConfig, Pid1Mode, ServiceCommandConfig, ServiceGroupConfig,
-    ServiceReadinessCheck, ServiceRestartPolicy,
-};
+use super::command::ServiceGroupConfig;
+use super::references::find_cycle;
 
 /// A configuration error that prevents a service group from running.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -35,7 +35,10 @@ pub fn validate_services(group: &ServiceGroupConfig) -> Vec<ServiceConfigError> 
             })
         };
         let info = child.info();
-        for (key, dependencies) in [("after", &info.after), ("after-start", &info.after_start)] {
+        for (key, dependencies) in [
+            ("after", &info.dependencies.after),
+            ("after-start", &info.dependencies.after_start),
+        ] {
             for dependency in dependencies.iter().filter(|o| !group.children.contains_key(*o)) {
                 add_error(
                     key,
@@ -43,8 +46,8 @@ pub fn validate_services(group: &ServiceGroupConfig) -> Vec<ServiceConfigError> 
                 );
             }
         }
-        for other in &info.restart_with {
-            if !info.dependencies().any(|dependency| dependency == other) {
+        for other in &info.dependencies.restart_with {
+            if !info.dependencies.all().any(|dependency| dependency == other) {
                 add_error(
                     "restart-with",
                     format!("{other:?} is not a dependency; add it to `after` or `after-start`"),
@@ -52,17 +55,18 @@ pub fn validate_services(group: &ServiceGroupConfig) -> Vec<ServiceConfigError> 
             }
         }
         for (key, is_set) in [
-            ("healthcheck", info.healthcheck.is_some()),
-            ("stop-signal", info.stop_signal.is_some()),
-            ("stop-timeout", info.stop_timeout.is_some()),
+            ("healthcheck", info.checks.healthcheck.is_some()),
+            ("stop-signal", info.stop.stop_signal.is_some()),
+            ("stop-timeout", info.stop.stop_timeout.is_some()),
             ("watch", !info.watch.is_empty()),
-            ("restart-with", !info.restart_with.is_empty()),
+            ("restart-with", !info.dependencies.restart_with.is_empty()),
         ] {
             if is_set && !group.keeps_running() {
                 add_error(key, format!("`{key}` requires `mode: keep-running` on the group"));
             }
         }
         for name in info
+            .privileges
             .ulimits
             .keys()
             .filter(|name| RESOURCES.iter().all(|(known, _)| known != name))
@@ -76,6 +80,7 @@ pub fn validate_services(group: &ServiceGroupConfig) -> Vec<ServiceConfigError> 
             add_error("healthcheck", text.into());
         }
         if let Some(name) = info
+            .stop
             .stop_signal
             .as_ref()
             .filter(|name| signal_by_name(name).is_none())
@@ -85,13 +90,13 @@ pub fn validate_services(group: &ServiceGroupConfig) -> Vec<ServiceConfigError> 
                 format!("{name:?} is not a signal; use a name such as SIGINT"),
             );
         }
-        if let Some(text) = info.ready.as_deref().and_then(validate_readiness_check) {
+        if let Some(text) = info.checks.ready.as_deref().and_then(validate_readiness_check) {
             add_error("ready", text);
         }
         if let Some(text) = validate_liveness_check(info) {
             add_error("health", text);
         }
-        if info.job && info.ready.is_some() {
+        if info.job && info.checks.ready.is_some() {
             let text = "`ready` cannot be combined with `job`, because a job is ready only when it exits with \
                  code 0; remove one of them";
             add_error("ready", text.into());
@@ -102,7 +107,11 @@ pub fn validate_services(group: &ServiceGroupConfig) -> Vec<ServiceConfigError> 
             add_error("restart", text.into());
         }
     }
-    if let Some(cycle) = find_dependency_cycle(&group.children) {
+    let graph = group.children.iter().map(|(name, child)| {
+        let dependencies = child.info().dependencies.all();
+        (name.as_str(), dependencies.map(String::as_str).collect())
+    });
+    if let Some(cycle) = find_cycle(&graph.collect()) {
         let text = format!("services have a circular dependency: {}", cycle.join(" -> "));
         errors.push(ServiceConfigError {
             service: cycle.first().map(ToString::to_string).unwrap_or_default(),
@@ -126,8 +135,8 @@ fn validate_readiness_check(ready: &ServiceReadinessCheck) -> Option<String> {
     validate_check_target(ready.tcp.as_deref(), ready.http.as_deref())
 }
 
-fn validate_liveness_check(info: &ContainerCommandConfig) -> Option<String> {
-    let health = info.health.as_ref()?;
+fn validate_liveness_check(info: &ServiceSpec) -> Option<String> {
+    let health = info.checks.health.as_ref()?;
     let is_set = [
         health.tcp.is_some(),
         health.http.is_some(),
@@ -142,9 +151,9 @@ fn validate_liveness_check(info: &ContainerCommandConfig) -> Option<String> {
     validate_check_target(health.tcp.as_deref(), health.http.as_deref())
 }
 
-fn validate_healthcheck(info: &ContainerCommandConfig) -> Option<&'static str> {
-    let check = info.healthcheck.as_ref().filter(|check| !check.disable)?;
-    if info.ready.is_some() || info.health.is_some() {
+fn validate_healthcheck(info: &ServiceSpec) -> Option<&'static str> {
+    let check = info.checks.healthcheck.as_ref().filter(|check| !check.disable)?;
+    if info.checks.ready.is_some() || info.checks.health.is_some() {
         return Some("`healthcheck` cannot be combined with `ready` or `health`; remove one of them");
     }
     let has_command = check.command.is_some() || matches!(info.run, CommandScriptOrArgv::Image(_));
@@ -173,36 +182,6 @@ pub fn tcp_addresses(text: &str, service_ip: Option<IpAddr>) -> Option<Vec<Socke
     }
     let address: SocketAddr = text.parse().ok()?;
     (address.port() > 0).then(|| vec![address])
-}
-
-/// Finds a cycle in the dependencies and returns the names of the services in the cycle. The first
-/// name is repeated at the end. The search does not use recursion.
-fn find_dependency_cycle(children: &BTreeMap<String, ServiceCommandConfig>) -> Option<Vec<&str>> {
-    let dependency = |name: &str, index| children.get(name)?.info().dependencies().nth(index);
-    let mut finished: Vec<&str> = Vec::new();
-    for start in children.keys() {
-        let mut stack: Vec<(&str, usize)> = vec![(start, 0)];
-        while let Some((name, next)) = stack.last_mut() {
-            let other = dependency(name, *next).map(String::as_str);
-            *next += 1;
-            match other {
-                Some(other) => {
-                    if let Some(at) = stack.iter().position(|(n, _)| *n == other) {
-                        let cycle = stack.get(at..).unwrap_or_default().iter().map(|(n, _)| *n);
-                        return Some(cycle.chain([other]).collect());
-                    }
-                    if !finished.contains(&other) {
-                        stack.push((other, 0));
-                    }
-                }
-                None => {
-                    finished.push(name);
-                    stack.pop();
-                }
-            }
-        }
-    }
-    None
 }
 
 #[cfg(test)]

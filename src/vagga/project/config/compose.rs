@@ -1,4 +1,4 @@
-//! The key `compose`, which adds the translation of a Compose file to the configuration at each run, and the
+//! The key `compose`, which adds the services of a Compose file to the configuration at each run, and the
 //! variables that a project is allowed to read.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -160,7 +160,7 @@ impl VaggaProject {
         Ok(variables.get(name).map(String::from))
     }
 
-    /// Returns whether the command `name` comes from the Compose translation.
+    /// Returns whether the command `name` comes from the Compose files.
     pub fn is_compose_group(&self, name: &str) -> bool {
         let origin = self
             .origins
@@ -175,7 +175,7 @@ impl VaggaProject {
     /// Returns whether `service` is turned off with `replicas: 0`. One-off commands can still use it.
     pub fn has_no_replicas(&self, group: &str, service: &str) -> bool {
         let service = self.compose.services.get(service);
-        service.is_some_and(|service| service.limits.replicas == Some(0)) && self.is_compose_group(group)
+        service.is_some_and(|service| service.replicas == Some(0)) && self.is_compose_group(group)
     }
 
     /// Logs the unset variables, and the differences from Docker Compose that need no decision but concern the user.

@@ -8,8 +8,7 @@ use common::config::keys::keys;
 use common::config::schema::{ABSOLUTE, ConfigKeyDefault, ConfigValueSchema, RELATIVE};
 use vagga_base::ids::configured_range::ConfiguredIdRange;
 
-use super::steps::SetupStep;
-use super::volume::VaggaVolumeConfig;
+use super::{SetupStep, VaggaVolumeConfig};
 
 /// The default range of user and group IDs in a container, 0 to 65535.
 const DEFAULT_ID_RANGE: ConfigKeyDefault = ConfigKeyDefault::Ids(65536);

@@ -11,11 +11,11 @@ use common::config::problem::{ConfigDiagnostic, ConfigDiagnosticList, ConfigErro
 use common::config::source::FILE_START;
 use sys::path::{ConfinedRootDir, is_escape_error};
 use vagga_base::failure::{IoErrorContextExt, VaggaError, exit};
-use vagga_compose::translate::ComposeTranslation;
+use vagga_compose::ComposeProject;
 use vagga_compose::variables::ComposeHostInputs;
-use vagga_compose::{ComposeProject, ConfigImportWarning};
 
 use super::compose::ProjectVariableSource;
+use super::compose_definitions::{ComposeDefinitions, ComposeNotes};
 use super::lookup::{self, ProjectConfigFiles};
 use super::schema::CONFIG;
 use super::{
@@ -75,15 +75,14 @@ impl VaggaProject {
         let source = &self.variable_source;
         let start = PathBuf::from_iter(self.root.iter().chain(&source.default_dir));
         let mut loaded = read_all(&lookup::find(&start, &source.compose_files)?)?;
-        loaded.add_translation(&self.root, compose)?;
+        loaded.add_compose_project(&self.root, compose)?;
         references::check(&loaded.config)?;
         dockerfile_expansion::expand_all(&mut loaded.config, &self.root);
         Ok(VaggaProject {
             config: loaded.config,
             origins: loaded.origins,
             compose: loaded.compose,
-            compose_notes: loaded.service_notes,
-            movable_ports: loaded.movable_ports,
+            compose_notes: loaded.compose_notes,
             ..self.clone()
         })
     }
@@ -116,8 +115,7 @@ pub fn load_project_with(
         origins: loaded.origins,
         settings,
         compose: loaded.compose,
-        compose_notes: loaded.service_notes,
-        movable_ports: loaded.movable_ports,
+        compose_notes: loaded.compose_notes,
         variable_source,
         image_pins: Default::default(),
         release: Default::default(),
@@ -211,10 +209,7 @@ pub struct LoadedProjectConfig {
     /// path of the file that contains the entry.
     pub rejected_mixins: Vec<InvalidConfigFile>,
     pub compose: ComposeProject,
-    /// The differences from Docker Compose in development.
-    pub compose_notes: Vec<String>,
-    pub service_notes: BTreeMap<String, Vec<ConfigImportWarning>>,
-    pub movable_ports: BTreeSet<u16>,
+    pub compose_notes: ComposeNotes,
 }
 
 impl LoadedProjectConfig {
@@ -238,7 +233,7 @@ impl LoadedProjectConfig {
         all.compose = all.compose.take().or(config.compose);
     }
 
-    /// Adds the translation of the Compose file, if the configuration has the key `compose` or `-f` is given.
+    /// Adds the services of the Compose files, if the configuration has the key `compose` or `-f` is given.
     /// `settings` receives the shell variables that the user's answers allow.
     pub fn add_compose(
         &mut self,
@@ -273,7 +268,7 @@ impl LoadedProjectConfig {
                 let dir = ConfinedRootDir::open(root).with_path("open", root)?;
                 let decided = shell_variables::load(&dir, &source.files, host, variables.decide)?;
                 settings.allow_environ.extend(decided.allowed.into_keys());
-                self.add_translation(root, decided.project.map_err(compose_failure)?)
+                self.add_compose_project(root, decided.project.map_err(compose_failure)?)
             }
             None if !variables.env_files.is_empty() => Err(VaggaError::new(
                 "--env-file needs the key `compose` in vagga.yaml",
@@ -288,24 +283,16 @@ impl LoadedProjectConfig {
         }
     }
 
-    fn add_translation(&mut self, root: &Path, compose: ComposeProject) -> Result<(), VaggaError> {
-        let translation = ComposeTranslation::new(&compose).map_err(compose_failure)?;
-        let document = translation.to_document(&compose);
-        let path = root.join(compose.files.first().map_or("", String::as_str));
+    fn add_compose_project(&mut self, root: &Path, compose: ComposeProject) -> Result<(), VaggaError> {
+        let definitions = ComposeDefinitions::new(&compose).map_err(compose_failure)?;
+        let (config, notes) = definitions.into_config(&compose);
+        self.add_definitions(
+            &root.join(compose.files.first().map_or("", String::as_str)),
+            config,
+        );
         self.compose = compose;
-        self.compose_notes = translation.notes;
-        self.service_notes = translation.service_notes;
-        self.movable_ports = translation.movable_ports;
-        let config = load_file(document).map_err(|problems| problems_to_failure(&problems))?;
-        self.add_definitions(&path, config);
+        self.compose_notes = notes;
         Ok(())
-    }
-
-    /// Returns the path of the first Compose file, and the translation with the locations of the Compose files.
-    pub fn compose_document(&self, root: &Path) -> Option<(PathBuf, YamlDocument)> {
-        let first = self.compose.files.first()?;
-        let translation = ComposeTranslation::new(&self.compose).ok()?;
-        Some((root.join(first), translation.to_document(&self.compose)))
     }
 }
 

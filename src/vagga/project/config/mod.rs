@@ -8,6 +8,7 @@ pub mod build_graph;
 pub mod children;
 pub mod command;
 pub mod compose;
+pub mod compose_definitions;
 pub mod container;
 pub mod dockerfile_expansion;
 pub mod load;
@@ -25,7 +26,6 @@ pub mod settings_files;
 pub mod shell_variables;
 mod steps;
 pub mod version;
-pub mod volume;
 pub mod volume_usage;
 
 use std::collections::BTreeMap;
@@ -34,36 +34,33 @@ use std::path::PathBuf;
 use common::config::keys::{HasConfigSchema, keys};
 use common::config::schema::{ConfigValueSchema, YamlMappingKeyConstraint};
 
-pub use command::{
-    CommandScriptOrArgv, ContainerCommandConfig, ProjectCommandConfig, ServiceCommandConfig,
-    ServiceGroupConfig,
-};
+pub use command::{ProjectCommandConfig, ServiceCommandConfig, ServiceGroupConfig};
+pub use common::service::{CommandScriptOrArgv, ServiceSpec, VaggaVolumeConfig};
 pub use container::VaggaContainerConfig;
 pub use load::{DefinitionFilesByName, load_file, load_orphaned_project};
 pub use project::VaggaProject;
 pub use settings::VaggaSettings;
 pub use steps::{SetupStep, SubConfigRepository};
-pub use volume::VaggaVolumeConfig;
 
-/// Schema of the `containers` map. Container names are used as file names in `.vagga`, so they must not
-/// collide with these reserved entries.
+/// Container names are used as file names in `.vagga`, so they must not collide with these entries.
+const RESERVED_CONTAINER_NAMES: &[&str] = &[
+    ".cache",
+    ".gitignore",
+    ".ignore",
+    ".images",
+    ".layers",
+    ".lnk",
+    ".mnt",
+    ".roots",
+    ".transient",
+    ".volumes",
+    "CACHEDIR.TAG",
+    "local.yaml",
+    "settings.yaml",
+    "vagga.yaml",
+];
 const CONTAINERS: ConfigValueSchema = ConfigValueSchema::Map(
-    YamlMappingKeyConstraint::FileName(&[
-        ".cache",
-        ".gitignore",
-        ".ignore",
-        ".images",
-        ".layers",
-        ".lnk",
-        ".mnt",
-        ".roots",
-        ".transient",
-        ".volumes",
-        "CACHEDIR.TAG",
-        "local.yaml",
-        "settings.yaml",
-        "vagga.yaml",
-    ]),
+    YamlMappingKeyConstraint::FileName(RESERVED_CONTAINER_NAMES),
     &VaggaContainerConfig::KIND,
 );
 

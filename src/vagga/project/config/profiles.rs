@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use vagga_compose::translate::{PROFILE_ALIAS_PREFIX, UP_COMMAND};
+use vagga_compose::{PROFILE_ALIAS_PREFIX, UP_COMMAND};
 
 use super::{ProjectCommandConfig, VaggaProject};
 
@@ -39,7 +39,7 @@ impl VaggaProject {
             pending.retain(|name| self.includes_by_default(UP_COMMAND, name) || is_needed(name));
             while let Some(name) = pending.pop() {
                 if let Some(service) = unused.remove(&name) {
-                    pending.extend(service.info().dependencies().cloned());
+                    pending.extend(service.info().dependencies.all().cloned());
                     group.children.insert(name, service);
                 }
             }

@@ -1,6 +1,6 @@
 //! The project in which vagga runs: its location, configuration and settings.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
@@ -12,7 +12,8 @@ use vagga_base::failure::{IoErrorContextExt, VaggaError};
 use vagga_compose::ComposeProject;
 
 use super::compose::ProjectVariableSource;
-use super::{DefinitionFilesByName, ProjectConfig, SetupStep, VaggaSettings};
+use super::compose_definitions::ComposeNotes;
+use super::{DefinitionFilesByName, ProjectConfig, SetupStep, VaggaContainerConfig, VaggaSettings};
 use crate::dockerfile::release_context::ReleaseContext;
 
 /// Size limit for a project file that a build step reads. Lock files of large projects are a few megabytes.
@@ -46,10 +47,7 @@ pub struct VaggaProject {
     pub settings: VaggaSettings,
     /// The model of the Compose files. It is empty if the project has none.
     pub compose: ComposeProject,
-    /// The differences from Docker Compose in development, by service.
-    pub compose_notes: std::collections::BTreeMap<String, Vec<vagga_compose::ConfigImportWarning>>,
-    /// The host ports that vagga chose for Compose services. A free port replaces one that is in use.
-    pub movable_ports: BTreeSet<u16>,
+    pub compose_notes: ComposeNotes,
     pub variable_source: ProjectVariableSource,
     /// The digests that a deployment requires. It is empty for other commands.
     pub image_pins: ImagePulls,
@@ -70,17 +68,8 @@ impl VaggaProject {
 
     /// Returns whether `container` is an image that is not built here. Compose's inline `configs` add `!Text` steps.
     pub fn is_ready_made_image(&self, container: &str) -> bool {
-        match self
-            .config
-            .containers
-            .get(container)
-            .map(|config| config.setup.as_slice())
-        {
-            Some([SetupStep::FromImage(_), rest @ ..]) => {
-                rest.iter().all(|step| matches!(step, SetupStep::Text(_)))
-            }
-            _ => false,
-        }
+        let config = self.config.containers.get(container);
+        config.is_some_and(VaggaContainerConfig::is_pulled_image)
     }
 
     /// Resolves a path from the configuration to a host path. Symlinks may point anywhere inside the project.

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use vagga_base::failure::{VaggaError, exit};
 
 use super::{
-    ContainerCommandConfig, ProjectCommandConfig, ProjectConfig, ServiceGroupConfig, VaggaContainerConfig,
+    ProjectCommandConfig, ProjectConfig, ServiceGroupConfig, ServiceSpec, VaggaContainerConfig,
     VaggaVolumeConfig, children,
 };
 
@@ -107,7 +107,7 @@ fn build_findings(config: &ProjectConfig) -> Vec<ConfigValidationProblem> {
             list.push(key_path.finding(ConfigProblemSeverity::Fatal, text));
         }
     }
-    while let Some(name) = find_cycle(&graph) {
+    while let Some(&[name, ..]) = find_cycle(&graph).as_deref() {
         let text = format!("container {name:?} has a circular dependency");
         list.push(ConfigKeyPath::new("containers", name).finding(ConfigProblemSeverity::Fatal, text));
         // Remove this container from the dependency graph and search again, because there may be other
@@ -131,12 +131,12 @@ fn numbered_references(container: &VaggaContainerConfig) -> impl Iterator<Item =
         .filter_map(|(n, step)| Some((n, step.container()?)))
 }
 
-/// Returns the first container that is part of a dependency cycle. Containers are searched in name order, and
-/// their dependencies in build step order.
+/// Returns the names in the first dependency cycle, with the first one repeated at the end. Names are searched in
+/// alphabetical order, and their dependencies in the listed order.
 ///
 /// The search does not use recursion, because a dependency chain can include every container in the
 /// configuration.
-fn find_cycle<'a>(graph: &BTreeMap<&'a str, Vec<&'a str>>) -> Option<&'a str> {
+pub(super) fn find_cycle<'a>(graph: &BTreeMap<&'a str, Vec<&'a str>>) -> Option<Vec<&'a str>> {
     let mut finished: BTreeSet<&str> = BTreeSet::new();
     for start in graph.keys() {
         let mut stack: Vec<(&'a str, usize)> = vec![(start, 0)];
@@ -145,7 +145,10 @@ fn find_cycle<'a>(graph: &BTreeMap<&'a str, Vec<&'a str>>) -> Option<&'a str> {
             let base = graph.get(name).and_then(|bases| bases.get(*next));
             *next += 1;
             match base {
-                Some(base) if on_stack.contains(base) => return Some(base),
+                Some(base) if on_stack.contains(base) => {
+                    let path = stack.iter().map(|(name, _)| *name);
+                    return Some(path.skip_while(|name| name != base).chain([*base]).collect());
+                }
                 Some(base) if !finished.contains(base) => {
                     on_stack.insert(base);
                     stack.push((base, 0));
@@ -243,7 +246,7 @@ fn process_findings(
     config: &ProjectConfig,
     key_path: &ConfigKeyPath,
     owner: &str,
-    info: &ContainerCommandConfig,
+    info: &ServiceSpec,
     list: &mut Vec<ConfigValidationProblem>,
 ) {
     if !config.containers.contains_key(&info.container) {
@@ -294,7 +297,7 @@ fn volume_findings(
 
 /// Returns the configuration of every process that runs in a container: all top-level commands and the
 /// services of all service groups.
-pub fn processes(config: &ProjectConfig) -> impl Iterator<Item = &ContainerCommandConfig> {
+pub fn processes(config: &ProjectConfig) -> impl Iterator<Item = &ServiceSpec> {
     config.commands.values().flat_map(|command| match command {
         ProjectCommandConfig::Command(info) => vec![info],
         ProjectCommandConfig::Supervise(group) => group.children.values().map(|c| c.info()).collect(),
@@ -355,6 +358,7 @@ mod tests {
                 .map(|(name, bases)| (*name, bases.to_vec()))
                 .collect(),
         )
+        .map(|cycle| cycle[0])
     }
 
     #[test]

@@ -4,13 +4,13 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use common::config::keys::HasConfigSchema;
+use common::config::keys::{HasConfigSchema, defaults};
 use common::config::{ConfigPathConstraint, ConfigValueSchema, YamlDocument};
+use common::service::{CommandScriptOrArgv, CommonCommandOptions};
 use serde::de::DeserializeOwned;
 
-use super::command::{CapsuleCommandConfig, CommandScriptOrArgv, CommonCommandOptions, ProjectCommandConfig};
+use super::command::{CapsuleCommandConfig, ProjectCommandConfig};
 use super::compose::ComposeSourceConfig;
-use super::schema::CONFIG;
 use super::{ProjectConfig, VaggaContainerConfig};
 
 /// Returns the valid parts of `document`. Invalid commands and containers are replaced by empty placeholders
@@ -32,7 +32,7 @@ pub fn recover_config(document: &YamlDocument) -> ProjectConfig {
             &ProjectCommandConfig::KIND,
             placeholder_command,
         ),
-        containers: match empty_container() {
+        containers: match defaults::<VaggaContainerConfig>().ok() {
             Some(empty) => recover_section(document, "containers", &VaggaContainerConfig::KIND, || {
                 empty.clone()
             }),
@@ -66,11 +66,4 @@ fn placeholder_command() -> ProjectCommandConfig {
         uids: Vec::new(),
         gids: Vec::new(),
     })
-}
-
-/// Returns a container with no build steps and the schema's default values.
-fn empty_container() -> Option<VaggaContainerConfig> {
-    let text = "containers: {empty: {setup: []}}";
-    let mut config: ProjectConfig = YamlDocument::parse("", text).decode(&CONFIG).ok()?;
-    config.containers.remove("empty")
 }

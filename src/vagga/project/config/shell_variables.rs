@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use sys::path::ConfinedRootDir;
+use vagga_base::build_secret::BuildSecretSource;
 use vagga_base::failure::VaggaError;
-use vagga_compose::model::secrets::BuildSecretSource;
-use vagga_compose::translate::ComposeTranslation;
 use vagga_compose::variables::ComposeHostInputs;
 use vagga_compose::{ComposeProject, canonical};
+
+use super::compose_definitions::ComposeDefinitions;
 
 /// The shell variables that need a decision.
 #[derive(Debug)]
@@ -80,22 +81,30 @@ fn build_secret_variables(project: &ComposeProject) -> BTreeSet<String> {
         .services
         .values()
         .filter_map(|service| service.build.as_ref());
-    let secrets = builds.flat_map(|build| build.secrets.iter().flatten());
-    let variables = secrets.filter_map(|secret| match &secret.source {
-        BuildSecretSource::Variable(name) => Some(name.clone()),
-        BuildSecretSource::ProjectFile(_) => None,
+    let secrets = builds.flat_map(|build| build.secrets.values());
+    let variables = secrets.filter_map(|source| match source {
+        BuildSecretSource::Env(name) => Some(name.clone()),
+        BuildSecretSource::File(_) => None,
     });
     variables.collect()
 }
 
-/// Returns everything that a command can observe of `loaded`. Only the translation covers inactive profiles.
+/// Returns everything that a command can observe of `loaded`. Only the definitions cover inactive profiles.
 fn outcome(loaded: &Result<ComposeProject, String>, root: &ConfinedRootDir) -> impl PartialEq + use<> {
     loaded.as_ref().map_err(String::clone).map(|project| {
         (
             project.name.clone(),
             project.volume_names.clone(),
             canonical::describe(project, root.path()),
-            ComposeTranslation::new(project).map(|translation| translation.to_yaml()),
+            ComposeDefinitions::new(project),
+            Vec::from_iter(
+                project
+                    .services
+                    .values()
+                    .map(|service| service.inactive_profiles().to_vec()),
+            ),
+            project.files.clone(),
+            project.notes.clone(),
         )
     })
 }

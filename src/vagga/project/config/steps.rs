@@ -4,8 +4,10 @@
 //! only file in `config` that may do so. Loading a configuration reads the fields of a step and never calls
 //! its `BuildStep` methods. `tests/module_layers.rs` checks both rules.
 
+pub use crate::images::build::step::containers::from_image::FromImageStep;
 use crate::images::build::step::containers::sub_config::SubConfigFileLocation;
 pub use crate::images::build::step::containers::sub_config::SubConfigRepository;
+pub use crate::images::build::step::files::text::TextStep;
 pub use crate::images::build::step::{
     BaseContainerStep, DockerfileInstructionStep, DockerfileStep, SetupStep,
 };

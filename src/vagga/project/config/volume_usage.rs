@@ -4,9 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use vagga_base::anonymous_volume::AnonymousVolumeOwner;
 
-use super::{
-    CommandScriptOrArgv, ContainerCommandConfig, ProjectCommandConfig, ProjectConfig, VaggaVolumeConfig,
-};
+use super::{CommandScriptOrArgv, ProjectCommandConfig, ProjectConfig, ServiceSpec, VaggaVolumeConfig};
 
 /// Returns whether the configuration mounts the volume `key`, or an image of it may declare that volume.
 pub fn is_volume_used(config: &ProjectConfig, key: &str) -> bool {
@@ -35,7 +33,7 @@ pub fn referenced_volumes(config: &ProjectConfig) -> BTreeSet<String> {
 /// Returns the commands and services that get persistent volumes for the `VOLUME` paths that their images
 /// declare. Reads only the configuration, because the images may have been removed.
 fn image_volume_owners(config: &ProjectConfig) -> Vec<AnonymousVolumeOwner<'_>> {
-    let runs_image = |info: &ContainerCommandConfig| matches!(info.run, CommandScriptOrArgv::Image(_));
+    let runs_image = |info: &ServiceSpec| matches!(info.run, CommandScriptOrArgv::Image(_));
     let mut owners = Vec::new();
     for (name, command) in &config.commands {
         match command {

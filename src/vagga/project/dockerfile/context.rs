@@ -4,44 +4,15 @@ use std::collections::BTreeMap;
 use std::io::{self, Read};
 use std::path::{Component, Path, PathBuf};
 
-use common::config::keys::keys;
-use common::config::schema::RELATIVE;
 use sys::fs::FileKind;
 use sys::path::{ConfinedRootDir, is_escape_error};
+pub use vagga_base::build_secret::BuildSecretSource;
 use vagga_base::selection::{CompiledFileFilter, DockerignoreFile};
 
 use super::release_context::ReleaseContext;
 
 /// Maximum size of a Dockerfile or `.dockerignore` file.
 const MAX_FILE_BYTES: u64 = 1 << 20;
-
-keys! {
-    /// Source of a build secret.
-    pub enum BuildSecretSource {
-        /// A file, relative to the project. It is excluded from the build context.
-        File(PathBuf as RELATIVE),
-        /// A variable from `.env`, or an allowed environment variable.
-        Env(String),
-    }
-}
-
-impl BuildSecretSource {
-    /// Returns the variable or the project path.
-    pub fn name(&self) -> String {
-        match self {
-            BuildSecretSource::Env(name) => name.clone(),
-            BuildSecretSource::File(_) => self.file().unwrap_or_default().display().to_string(),
-        }
-    }
-
-    /// Returns the project path of a secret that is a file.
-    pub fn file(&self) -> Option<PathBuf> {
-        match self {
-            BuildSecretSource::File(path) => Some(path.iter().filter(|name| *name != ".").collect()),
-            BuildSecretSource::Env(_) => None,
-        }
-    }
-}
 
 /// A Dockerfile build context: a project directory and its ignore rules.
 #[derive(Debug, Clone, Default, PartialEq)]

@@ -3,6 +3,7 @@
 //!
 //! Anything that cannot be converted becomes a comment with its source line, so nothing is guessed silently.
 
+mod compose;
 pub mod language;
 mod procfile;
 
@@ -11,7 +12,6 @@ use std::io::{self, Write};
 use std::path::Path;
 use vagga_base::yaml::{GeneratedYamlMappingEntry, GeneratedYamlValue, render_document};
 use vagga_compose::ComposeProject;
-use vagga_compose::translate::ComposeTranslation;
 
 use sys::path::ConfinedRootDir;
 
@@ -140,7 +140,7 @@ pub fn import(
     let generated = match (files, detect_source(dir)) {
         ([file], _) if is_procfile(file) => procfile::translate(&project, file),
         ([_, ..], _) | (_, Some(ImportableProjectFile::Compose(_))) => {
-            translate_compose(&project, files, host)
+            ComposeProject::load(&project, files, host).and_then(compose::translate)
         }
         (_, Some(ImportableProjectFile::Procfile(name))) => procfile::translate(&project, name),
         (_, source) => {
@@ -155,21 +155,6 @@ pub fn import(
         }
     };
     generated.map_err(fail)
-}
-
-fn translate_compose(
-    root: &ConfinedRootDir,
-    files: &[String],
-    host: ComposeHostInputs,
-) -> Result<GeneratedVaggaConfig, String> {
-    let compose = ComposeProject::load(root, files, host)?;
-    let translation = ComposeTranslation::new(&compose)?;
-    Ok(GeneratedVaggaConfig {
-        text: translation.to_yaml(),
-        notes: translation.notes,
-        first_command: translation.first_command,
-        compose,
-    })
 }
 
 /// Returns a `vagga.yaml` that reads the Compose `files` at each run.

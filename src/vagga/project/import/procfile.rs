@@ -8,6 +8,9 @@ use vagga_compose::ConfigImportWarning;
 use vagga_compose::files::read_project_file;
 use vagga_compose::variables::{InterpolationContext, dotenv};
 
+use super::compose::{entry, group_entry, service_entry};
+use crate::config::compose_definitions::service_group;
+use crate::config::{CommandScriptOrArgv, ProjectCommandConfig, ServiceSpec};
 use crate::import::{GeneratedVaggaConfig, language};
 
 /// The value of `PORT` for the first process in a Procfile, and the increment for each further process.
@@ -44,58 +47,26 @@ pub fn translate(project: &ConfinedRootDir, file: &str) -> Result<GeneratedVagga
     if let Some(GeneratedYamlValue::Map(keys)) = container.map(|entry| &mut entry.value) {
         keys.extend(environ_file_entry);
     }
-    let process = |text: &str, process_environ: Vec<(String, String)>| {
-        let mut keys = vec![
-            GeneratedYamlMappingEntry::new("container", GeneratedYamlValue::text(&name)),
-            GeneratedYamlMappingEntry::new("run", GeneratedYamlValue::text(text)),
-        ];
-        if !process_environ.is_empty() {
-            keys.push(GeneratedYamlMappingEntry::new(
-                "environ",
-                GeneratedYamlValue::pairs(process_environ),
-            ));
-        }
-        GeneratedYamlValue::tagged("Command", GeneratedYamlValue::Map(keys))
+    let process = |text: String| ServiceSpec {
+        container: name.clone(),
+        run: CommandScriptOrArgv::Shell(text),
+        environ: environ.iter().cloned().collect(),
+        ..ServiceSpec::default()
     };
-    let has_port = environ.iter().any(|(name, _)| name == "PORT");
-    let children = running.iter().zip(0..).map(|((name, text), number)| {
-        let port = (
-            "PORT".to_string(),
-            (PORT_BASE_AND_STEP.0 + PORT_BASE_AND_STEP.1 * number).to_string(),
-        );
-        let process_environ = environ
-            .iter()
-            .cloned()
-            .chain((!has_port).then_some(port))
-            .collect();
-        GeneratedYamlMappingEntry::new(name, process(text, process_environ))
-    });
-    let mut group = vec![
-        GeneratedYamlMappingEntry::new(
-            "description",
-            GeneratedYamlValue::text(format!("Run the processes of {file}")),
-        ),
-        GeneratedYamlMappingEntry::new("mode", GeneratedYamlValue::text("keep-running")),
-    ];
-    if !draft.prerequisites.is_empty() {
-        group.push(GeneratedYamlMappingEntry::new(
-            "prerequisites",
-            GeneratedYamlValue::texts(&draft.prerequisites),
-        ));
+    let mut children = Vec::new();
+    for ((name, text), number) in running.into_iter().zip(0..) {
+        let mut spec = process(text);
+        let port = PORT_BASE_AND_STEP.0 + PORT_BASE_AND_STEP.1 * number;
+        spec.environ.entry("PORT".into()).or_insert(port.to_string());
+        children.push(service_entry(&name, spec)?);
     }
-    group.push(GeneratedYamlMappingEntry::new(
-        "children",
-        GeneratedYamlValue::Map(children.collect()),
-    ));
-    let mut commands = vec![GeneratedYamlMappingEntry::new(
-        "up",
-        GeneratedYamlValue::tagged("Supervise", GeneratedYamlValue::Map(group)),
-    )];
-    commands.extend(
-        release_processes
-            .iter()
-            .map(|(name, text)| GeneratedYamlMappingEntry::new(name, process(text, environ.clone()))),
-    );
+    let mut group = service_group(format!("Run the processes of {file}"));
+    group.common.prerequisites.clone_from(&draft.prerequisites);
+    let children = GeneratedYamlMappingEntry::new("children", GeneratedYamlValue::Map(children));
+    let mut commands = vec![group_entry("up", group, children)?];
+    for (name, text) in release_processes {
+        commands.push(entry(&name, &ProjectCommandConfig::Command(process(text)))?);
+    }
     let used_names: Vec<String> = commands.iter().map(|entry| entry.key.clone()).collect();
     draft.commands.retain(|entry| !used_names.contains(&entry.key));
     draft.commands.splice(0..0, commands);

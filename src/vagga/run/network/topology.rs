@@ -5,9 +5,9 @@ use std::fmt::Write as _;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use common::dns::resolv_conf::ResolverOverrides;
+use common::service::ServiceNetworkConfig;
 use vagga_base::failure::VaggaError;
 use vagga_base::hostname::{HOST_GATEWAY, is_hostname};
-use vagga_project::config::command::ServiceNetworkConfig;
 use vagga_project::container::hosts::{self, with_trailing_newline};
 
 /// Address of the bridge, which is the default gateway of the services.

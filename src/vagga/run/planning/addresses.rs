@@ -73,7 +73,7 @@ impl NetworkAttachment {
 }
 
 /// Gives the Compose services of the group `name` the addresses that they have in `running`, and new services free
-/// ones. The translation numbers services by their position, so one new service would move the later ones.
+/// ones. The Compose reader numbers services by their position, so one new service would move the later ones.
 pub fn keep_assigned(
     project: &VaggaProject,
     name: &str,
@@ -101,12 +101,7 @@ pub fn keep_assigned(
         };
         let assigned = running.attachments.get(service).and_then(|old| old.ip.clone());
         if let Some(ip) = assigned.or_else(|| free.next()) {
-            network
-                .hosts
-                .values_mut()
-                .filter(|alias| **alias == network.ip)
-                .for_each(|alias| alias.clone_from(&ip));
-            network.ip = ip;
+            network.set_address(ip);
         }
     }
     project

@@ -9,12 +9,12 @@ use std::path::{Path, PathBuf};
 
 use common::container::plan::FileOwnerOverride;
 use common::container::{BindMountSource, MountOperation, MountPlan, RootfsBaseFilesystem, dev};
+use common::service::{CommonCommandOptions, Pid1Mode};
 use sys::interpreter;
 use vagga_base::failure::VaggaError;
 use vagga_base::ids::{self, CommandUidAndGids};
 use vagga_base::options::VaggaGlobalOptions;
 use vagga_project::config::VaggaProject;
-use vagga_project::config::command::{CommonCommandOptions, Pid1Mode};
 use vagga_project::container::host_integration;
 use vagga_project::container::program::ProgramInvocation;
 use vagga_project::storage::ProjectStorage;
@@ -115,7 +115,6 @@ fn shell_process_spec(
         maps: ids::maximal_maps()?,
         socket: None,
         isolate_network: globals.isolate_network,
-        sysctls: Default::default(),
         probe: None,
         pid1: Pid1Mode::wait,
         grace: DEFAULT_GRACE_PERIOD,

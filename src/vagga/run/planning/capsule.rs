@@ -11,11 +11,12 @@ use std::process::Command;
 
 use common::container::plan::FileOwnerOverride;
 use common::container::{BindMountSource, MountOperation, MountPlan, RootfsBaseFilesystem};
+use common::service::Pid1Mode;
 use sys::interpreter;
 use vagga_base::failure::VaggaError;
 use vagga_base::fetch;
 use vagga_base::ids::{self, CommandUidAndGids};
-use vagga_project::config::command::{CapsuleCommandConfig, Pid1Mode};
+use vagga_project::config::command::CapsuleCommandConfig;
 use vagga_project::container::program::ProgramInvocation;
 use vagga_project::storage::ProjectStorage;
 
@@ -76,7 +77,6 @@ impl InvocationWideSettings<'_> {
             maps: ids::maps_for(&info.uids, &info.gids)?,
             socket: listen.transpose()?,
             isolate_network: self.globals.isolate_network || info.common.isolate_network,
-            sysctls: Default::default(),
             probe: None,
             pid1: Pid1Mode::wait,
             grace: DEFAULT_GRACE_PERIOD,

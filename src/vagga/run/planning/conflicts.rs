@@ -17,7 +17,7 @@ use std::path::PathBuf;
 use serde_derive::{Deserialize, Serialize};
 use vagga_base::anonymous_volume::base_group_name;
 use vagga_base::failure::VaggaError;
-use vagga_project::config::{ContainerCommandConfig, ProjectConfig, VaggaProject};
+use vagga_project::config::{ProjectConfig, ServiceSpec, VaggaProject};
 use vagga_project::storage::stack::StackName;
 
 use super::addresses::NetworkAttachment;
@@ -125,11 +125,11 @@ impl ServiceGroupRecord {
         project: &VaggaProject,
         name: &str,
         isolated: bool,
-        children: &[(&str, &ContainerCommandConfig)],
+        children: &[(&str, &ServiceSpec)],
     ) -> ServiceGroupRecord {
-        let to_entry = |(child, info): &(&str, &ContainerCommandConfig)| {
+        let to_entry = |(child, info): &(&str, &ServiceSpec)| {
             let uses_host_network = !isolated && info.network.is_none();
-            let port = info.ready.as_ref().and_then(|ready| ready.endpoint());
+            let port = info.checks.ready.as_ref().and_then(|ready| ready.endpoint());
             let resources = ClaimedPortAndVolumes {
                 volumes: volumes::persistent_volume_names(&project.config, info),
                 data_sources: BTreeSet::new(),
@@ -200,7 +200,7 @@ impl ServiceGroupRecord {
     }
 
     /// Returns whether this group would run `service` with the settings in `info`.
-    pub fn has_settings(&self, config: &ProjectConfig, service: &str, info: &ContainerCommandConfig) -> bool {
+    pub fn has_settings(&self, config: &ProjectConfig, service: &str, info: &ServiceSpec) -> bool {
         self.children.get(service).is_some_and(|own| {
             own.runtime_settings
                 .matches(&SettingsHash::of_runtime_settings(config, info))

@@ -3,11 +3,11 @@
 
 use std::path::Path;
 
+use common::service::{ImageEntrypointOptions, Pid1Mode};
 use sys::path::ConfinedRootDir;
 use vagga_base::failure::{IoErrorContextExt, VaggaError, exit};
 use vagga_base::ids::ContainerIdMaps;
-use vagga_project::config::command::{ImageEntrypointOptions, Pid1Mode};
-use vagga_project::config::{CommandScriptOrArgv, ContainerCommandConfig, VaggaProject, VaggaVolumeConfig};
+use vagga_project::config::{CommandScriptOrArgv, ServiceSpec, VaggaProject, VaggaVolumeConfig};
 use vagga_project::container::account::ImageUserAccount;
 use vagga_project::storage::{ContainerImage, ImageStartupConfig};
 
@@ -22,11 +22,11 @@ const FIRST_REGULAR_UID: u32 = 1000;
 ///
 /// Fails with exit code 124 if the image defines no program or refers to a user that does not exist in it.
 pub fn resolve(
-    info: &ContainerCommandConfig,
+    info: &ServiceSpec,
     image: &ContainerImage,
     maps: &ContainerIdMaps,
     arguments: &[String],
-) -> Result<(ContainerCommandConfig, Vec<String>), VaggaError> {
+) -> Result<(ServiceSpec, Vec<String>), VaggaError> {
     if !matches!(info.run, CommandScriptOrArgv::Image(_)) {
         return Ok((info.clone(), arguments.to_vec()));
     }
@@ -35,7 +35,7 @@ pub fn resolve(
     let mut resolved = resolve_startup(info, &startup, maps, arguments, |user| {
         find_user(&image.root(), user)
     })?;
-    if info.pid1mode == Pid1Mode::wait && info.health.is_none() && has_s6_overlay(image) {
+    if info.pid1mode == Pid1Mode::wait && info.checks.health.is_none() && has_s6_overlay(image) {
         resolved.pid1mode = Pid1Mode::exec;
     }
     Ok((resolved, Vec::new()))
@@ -49,12 +49,12 @@ fn find_user(root: &Path, user: &str) -> Result<ImageUserAccount, String> {
 
 /// Like [`resolve`], for an image whose metadata has been read. The result includes the `arguments`.
 pub fn resolve_startup(
-    info: &ContainerCommandConfig,
+    info: &ServiceSpec,
     startup: &ImageStartupConfig,
     maps: &ContainerIdMaps,
     arguments: &[String],
     find_user: impl FnOnce(&str) -> Result<ImageUserAccount, String>,
-) -> Result<ContainerCommandConfig, VaggaError> {
+) -> Result<ServiceSpec, VaggaError> {
     let CommandScriptOrArgv::Image(overrides) = &info.run else {
         return Ok(info.clone());
     };
@@ -67,7 +67,7 @@ pub fn resolve_startup(
         let hint = "set the program in `run`";
         return Err(VaggaError::new(text).with_exit(exit::SETUP).with_hint(hint));
     }
-    let mut resolved = ContainerCommandConfig {
+    let mut resolved = ServiceSpec {
         run: CommandScriptOrArgv::Command(argv),
         ..info.clone()
     };
@@ -101,7 +101,7 @@ fn has_s6_overlay(image: &ContainerImage) -> bool {
 /// refuses a data directory that appears to belong to another user.
 pub fn user_needs_project_access(
     project: &VaggaProject,
-    info: &ContainerCommandConfig,
+    info: &ServiceSpec,
     image: &ContainerImage,
     uid: u32,
 ) -> bool {
@@ -140,7 +140,7 @@ fn build_argv(
     entrypoint.iter().chain(command).cloned().collect()
 }
 
-fn set_user(info: &mut ContainerCommandConfig, account: ImageUserAccount, maps: &ContainerIdMaps) {
+fn set_user(info: &mut ServiceSpec, account: ImageUserAccount, maps: &ContainerIdMaps) {
     info.user_id = account.uid;
     if maps.is_single_id() {
         // Only UID 0 is mapped in the container, but the image expects another user. A nested user namespace

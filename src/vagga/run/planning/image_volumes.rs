@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use common::service::PersistentVolumeOptions;
 use sys::fs::FileKind;
 use sys::path::ConfinedRootDir;
 use vagga_base::anonymous_volume::AnonymousVolumeOwner;
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
-use vagga_project::config::volume::PersistentVolumeOptions;
 use vagga_project::config::{
-    CommandScriptOrArgv, ContainerCommandConfig, VaggaContainerConfig, VaggaProject, VaggaVolumeConfig,
+    CommandScriptOrArgv, ServiceSpec, VaggaContainerConfig, VaggaProject, VaggaVolumeConfig,
 };
 use vagga_project::storage::{ContainerImage, ImageStartupConfig, ProjectStorage};
 
@@ -29,7 +29,7 @@ pub fn find(
     (project, storage): (&VaggaProject, &ProjectStorage),
     owner: AnonymousVolumeOwner<'_>,
     container: &VaggaContainerConfig,
-    info: &ContainerCommandConfig,
+    info: &ServiceSpec,
     image: &ContainerImage,
 ) -> Result<BTreeMap<PathBuf, PersistentVolumeOptions>, VaggaError> {
     let volume_dir = |name: &str| storage.base.join(".volumes").join(storage.stack.volume_dir(name));
@@ -104,7 +104,7 @@ fn host_path(project: &VaggaProject, source: &Path) -> Option<PathBuf> {
 /// Returns the volumes of the image that `info` runs, including those that a configured volume covers.
 pub fn of_image(
     owner: AnonymousVolumeOwner<'_>,
-    info: &ContainerCommandConfig,
+    info: &ServiceSpec,
     image: &ContainerImage,
 ) -> Result<BTreeMap<PathBuf, PersistentVolumeOptions>, VaggaError> {
     if !matches!(info.run, CommandScriptOrArgv::Image(_)) {
@@ -131,10 +131,7 @@ pub fn declared(
     let volume = |path: PathBuf| {
         let volume = PersistentVolumeOptions {
             name: owner.volume_name(&path),
-            init_command: None,
-            owner_uid: 0,
-            owner_gid: 0,
-            read_only: false,
+            ..PersistentVolumeOptions::default()
         };
         (path, volume)
     };

@@ -2,15 +2,12 @@
 
 use sys::process::signal_by_name;
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
-use vagga_project::config::{CommandScriptOrArgv, ContainerCommandConfig};
+use vagga_project::config::{CommandScriptOrArgv, ServiceSpec};
 use vagga_project::storage::{ContainerImage, ImageStartupConfig};
 
 /// Returns `info` with the effective `healthcheck` and `stop-signal`. The result has a `healthcheck` only if
 /// that check has a command and should run.
-pub fn apply(
-    info: &ContainerCommandConfig,
-    image: &ContainerImage,
-) -> Result<ContainerCommandConfig, VaggaError> {
+pub fn apply(info: &ServiceSpec, image: &ContainerImage) -> Result<ServiceSpec, VaggaError> {
     let mut startup = ImageStartupConfig::default();
     if let CommandScriptOrArgv::Image(_) = info.run {
         startup =
@@ -20,12 +17,13 @@ pub fn apply(
 }
 
 /// Like [`apply`], for an image whose metadata has been read.
-pub fn apply_startup(info: &ContainerCommandConfig, startup: &ImageStartupConfig) -> ContainerCommandConfig {
+pub fn apply_startup(info: &ServiceSpec, startup: &ImageStartupConfig) -> ServiceSpec {
     let mut info = info.clone();
-    let mut check = info.healthcheck.take().unwrap_or_default();
+    let mut check = info.checks.healthcheck.take().unwrap_or_default();
     if let CommandScriptOrArgv::Image(_) = info.run {
         let signal = startup.stop_signal.as_ref().map(|name| name.to_uppercase());
-        info.stop_signal = info
+        info.stop.stop_signal = info
+            .stop
             .stop_signal
             .or(signal.filter(|name| signal_by_name(name).is_some()));
         if let Some(inherited) = &startup.healthcheck {
@@ -39,7 +37,7 @@ pub fn apply_startup(info: &ContainerCommandConfig, startup: &ImageStartupConfig
             check.start_interval = check.start_interval.or(inherited.start_interval);
         }
     }
-    let is_replaced = info.job || info.ready.is_some() || info.health.is_some();
-    info.healthcheck = (check.command.is_some() && !check.disable && !is_replaced).then_some(check);
+    let is_replaced = info.job || info.checks.ready.is_some() || info.checks.health.is_some();
+    info.checks.healthcheck = (check.command.is_some() && !check.disable && !is_replaced).then_some(check);
     info
 }

@@ -3,11 +3,9 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use vagga_project::config::command::RootfsWriteMode;
-use vagga_project::config::volume::{PersistentVolumeOptions, SnapshotVolumeOptions, TmpfsVolumeOptions};
-use vagga_project::config::{
-    CommandScriptOrArgv, ContainerCommandConfig, VaggaContainerConfig, VaggaVolumeConfig,
-};
+use common::lithos_config::container::TmpfsSubdirConfig;
+use common::service::{PersistentVolumeOptions, RootfsWriteMode, SnapshotVolumeOptions, TmpfsVolumeOptions};
+use vagga_project::config::{CommandScriptOrArgv, ServiceSpec, VaggaContainerConfig, VaggaVolumeConfig};
 
 /// One mount of a command or service. It hides everything below `point`, except for later mounts.
 #[derive(Debug, Clone)]
@@ -42,7 +40,7 @@ pub enum DefaultMountConvention {
 }
 
 impl DefaultMountConvention {
-    pub fn of(info: &ContainerCommandConfig) -> DefaultMountConvention {
+    pub fn of(info: &ServiceSpec) -> DefaultMountConvention {
         match &info.run {
             CommandScriptOrArgv::Image(options) => DefaultMountConvention::Docker {
                 hides_project: options.hide_project,
@@ -131,7 +129,7 @@ fn default_volumes() -> BTreeMap<PathBuf, VaggaVolumeConfig> {
         files: BTreeMap::new(),
     };
     let mut run = tmpfs(0o755);
-    let shm = vagga_project::config::volume::TmpfsSubdirOptions { mode: 0o1777 };
+    let shm = TmpfsSubdirConfig { mode: 0o1777 };
     run.subdirs.insert("shm".into(), shm);
     BTreeMap::from([
         ("/tmp".into(), VaggaVolumeConfig::Tmpfs(tmpfs(0o1777))),

@@ -6,7 +6,7 @@
 use common::image::digest::blake2b;
 use serde_derive::{Deserialize, Serialize};
 use vagga_base::fetch::digest::hex;
-use vagga_project::config::{ContainerCommandConfig, ProjectConfig, VaggaContainerConfig};
+use vagga_project::config::{ProjectConfig, ServiceSpec, VaggaContainerConfig};
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
@@ -16,11 +16,9 @@ pub struct SettingsHash {
 
 impl SettingsHash {
     /// Identically defined services have the same hash, whichever group they belong to and whatever they wait for.
-    pub fn of_definition(config: &ProjectConfig, info: &ContainerCommandConfig) -> SettingsHash {
-        let info = ContainerCommandConfig {
-            after: Vec::new(),
-            after_start: Vec::new(),
-            restart_with: Vec::new(),
+    pub fn of_definition(config: &ProjectConfig, info: &ServiceSpec) -> SettingsHash {
+        let info = ServiceSpec {
+            dependencies: Default::default(),
             ..info.clone()
         };
         let container = config.containers.get(&info.container);
@@ -28,20 +26,20 @@ impl SettingsHash {
     }
 
     /// Hashes the settings whose change recreates a service. The supervisor compares the images separately.
-    pub fn of_runtime_settings(config: &ProjectConfig, info: &ContainerCommandConfig) -> SettingsHash {
+    pub fn of_runtime_settings(config: &ProjectConfig, info: &ServiceSpec) -> SettingsHash {
         let mut container = config.containers.get(&info.container).cloned();
         container.iter_mut().for_each(|container| container.setup.clear());
         // A shared container is named after its first Compose service.
-        let info = ContainerCommandConfig {
+        let mut info = ServiceSpec {
             container: String::new(),
             watch: Vec::new(),
-            restart_with: Vec::new(),
             ..info.clone()
         };
+        info.dependencies.restart_with.clear();
         SettingsHash::new(&info, container.as_ref())
     }
 
-    fn new(info: &ContainerCommandConfig, container: Option<&VaggaContainerConfig>) -> SettingsHash {
+    fn new(info: &ServiceSpec, container: Option<&VaggaContainerConfig>) -> SettingsHash {
         // Configuration is read from text, so it has no path that JSON cannot represent.
         let settings = serde_json::to_vec(&(info, container)).unwrap_or_default();
         SettingsHash {
@@ -61,7 +59,7 @@ mod tests {
     use super::*;
 
     fn hash(value: &str) -> SettingsHash {
-        let info = ContainerCommandConfig {
+        let info = ServiceSpec {
             environ: [("A".into(), value.into())].into(),
             ..command()
         };

@@ -9,15 +9,13 @@ use std::path::{Component, Path, PathBuf};
 use std::time::Duration;
 
 use common::container::{BindMountSource, MountPlan, RootfsBaseFilesystem};
+use common::service::{PersistentVolumeOptions, Pid1Mode, RootfsWriteMode, ServiceSpec};
 use sys::fs::FileLock;
 use sys::path::ConfinedRootDir;
 use vagga_base::anonymous_volume::AnonymousVolumeOwner;
 use vagga_base::failure::{IoErrorContextExt, VaggaError, exit};
-use vagga_base::ids::privileges::PrivilegeLimits;
 use vagga_base::ids::{self, CommandUidAndGids, ContainerIdMaps};
 use vagga_base::options::VaggaGlobalOptions;
-use vagga_project::config::command::{ContainerCommandConfig, Pid1Mode, RootfsWriteMode};
-use vagga_project::config::volume::PersistentVolumeOptions;
 use vagga_project::config::{CommandScriptOrArgv, VaggaContainerConfig, VaggaProject, VaggaVolumeConfig};
 use vagga_project::container::program::ProgramInvocation;
 use vagga_project::container::{host_integration, hosts};
@@ -25,11 +23,10 @@ use vagga_project::storage::masking::{self, MaskedProjectDirs};
 use vagga_project::storage::{ContainerImage, ProjectStorage, metadata};
 
 use super::environ::{self, ConfiguredEnvVars, LayeredCommandEnvVars};
-use super::sysctls::ServiceSysctls;
 use super::volumes::{
     self, ContainerMountPlanParams, DefaultMountConvention, DnsConfigFileOrigin, PROJECT_MOUNT_POINT,
 };
-use super::{image_command, image_volumes};
+use super::{image_command, image_volumes, sysctls};
 use crate::session::{self, InteractiveDefaults};
 use crate::setup::persistent::{self, PendingVolumeInit};
 use crate::setup::service_root;
@@ -111,7 +108,6 @@ pub struct VaggaProcessSpec {
     pub socket: Option<OwnedFd>,
     /// Whether the process gets a network namespace with only a loopback interface.
     pub isolate_network: bool,
-    pub sysctls: ServiceSysctls,
     /// The readiness check of the command.
     pub probe: Option<ServiceProbes>,
     /// Behavior of the container's init process.
@@ -142,7 +138,7 @@ impl InvocationWideSettings<'_> {
     /// Builds the process spec of a command. The environment variables in `fixed` override all others.
     pub fn plan_process(
         &self,
-        info: &ContainerCommandConfig,
+        info: &ServiceSpec,
         arguments: &[String],
         fixed: &[(String, String)],
     ) -> Result<VaggaProcessSpec, VaggaError> {
@@ -152,7 +148,7 @@ impl InvocationWideSettings<'_> {
     /// Like [`Self::plan_process`], with another source for a writable root file system.
     pub(crate) fn plan_with_root(
         &self,
-        info: &ContainerCommandConfig,
+        info: &ServiceSpec,
         arguments: &[String],
         fixed: &[(String, String)],
         writable_root: &dyn Fn(&ContainerImage) -> Result<TransientRootfs, VaggaError>,
@@ -165,6 +161,39 @@ impl InvocationWideSettings<'_> {
         let maps_user = matches!(&info.run, CommandScriptOrArgv::Image(options) if options.map_user);
         let (info, arguments) = image_command::resolve(info, &image, &maps, arguments)?;
         let (info, arguments) = (&info, &arguments[..]);
+        let ServiceSpec {
+            run,
+            work_dir,
+            write_mode,
+            pid1mode,
+            checks,
+            privileges,
+            network,
+            common,
+            // The methods below read these fields.
+            container: _,
+            environ: _,
+            unset_environ: _,
+            volumes: _,
+            user_id: _,
+            group_id: _,
+            supplementary_gids: _,
+            external_user_id: _,
+            // The supervisor of a group applies these fields.
+            dependencies: _,
+            job: _,
+            restart: _,
+            max_restarts: _,
+            stop: _,
+            tty: _,
+            stdin_open: _,
+            // The command line applies these fields.
+            accepts_arguments: _,
+            watch: _,
+            // The Compose reader reports each of these settings as a difference.
+            production: _,
+        } = info;
+        sysctls::check(privileges, network.is_some())?;
         let mut ids = command_ids(info, &maps)?;
         let can_map_user = maps_user && ids.uid != 0 && ids.external.is_none();
         if can_map_user && image_command::user_needs_project_access(self.project, info, &image, ids.uid) {
@@ -201,7 +230,7 @@ impl InvocationWideSettings<'_> {
         let mut environ = self.environ(&image, container, info, fixed)?;
         if convention.hides_project() {
             environ.load_project_file(&self.project.root)?;
-            if let Some((network, service)) = info.network.as_ref().zip(self.service) {
+            if let Some((network, service)) = network.as_ref().zip(self.service) {
                 let hostname = network.hostname.as_deref().unwrap_or(service);
                 environ
                     .defaults
@@ -220,7 +249,7 @@ impl InvocationWideSettings<'_> {
             &mut environ.overrides,
             host_integration::ssh_agent_socket(self.caller_env),
         ));
-        let transient = match info.write_mode {
+        let transient = match write_mode {
             RootfsWriteMode::read_only => None,
             RootfsWriteMode::transient_hard_link_copy => Some(writable_root(&image)?),
         };
@@ -235,8 +264,8 @@ impl InvocationWideSettings<'_> {
             .as_ref()
             .map_or_else(read_only_base, TransientRootfs::base);
         Ok(VaggaProcessSpec {
-            program: ProgramInvocation::new(&info.run, &container.default_shell, arguments),
-            work_dir: self.work_dir(info.work_dir.as_deref()),
+            program: ProgramInvocation::new(run, &container.default_shell, arguments),
+            work_dir: self.work_dir(work_dir.as_deref()),
             creates_work_dir: is_image_command,
             environ,
             interactive,
@@ -245,16 +274,14 @@ impl InvocationWideSettings<'_> {
             setup_tasks: setup_tasks.into_inner(),
             ids,
             maps,
-            socket: info
-                .common
+            socket: common
                 .pass_tcp_socket
                 .as_deref()
                 .map(socket::listen)
                 .transpose()?,
-            isolate_network: self.globals.isolate_network || info.common.isolate_network,
-            sysctls: ServiceSysctls::of(info)?,
-            probe: ServiceProbes::new(info, &container.default_shell)?,
-            pid1: info.pid1mode,
+            isolate_network: self.globals.isolate_network || common.isolate_network,
+            probe: ServiceProbes::new(checks, network.as_ref(), &container.default_shell)?,
+            pid1: *pid1mode,
             grace: DEFAULT_GRACE_PERIOD,
             service: Default::default(),
             forbid_mounts: is_host_root || has_nested_vagga,
@@ -282,7 +309,7 @@ impl InvocationWideSettings<'_> {
     fn image_volumes(
         &self,
         container: &VaggaContainerConfig,
-        info: &ContainerCommandConfig,
+        info: &ServiceSpec,
         image: &ContainerImage,
     ) -> Result<BTreeMap<PathBuf, PersistentVolumeOptions>, VaggaError> {
         self.volume_owner().map_or(Ok(BTreeMap::new()), |owner| {
@@ -301,7 +328,7 @@ impl InvocationWideSettings<'_> {
         &self,
         image: &ContainerImage,
         container: &VaggaContainerConfig,
-        info: &ContainerCommandConfig,
+        info: &ServiceSpec,
         fixed: &[(String, String)],
     ) -> Result<LayeredCommandEnvVars, VaggaError> {
         let mut image_variables =
@@ -360,7 +387,7 @@ impl InvocationWideSettings<'_> {
     fn mount_operations(
         &self,
         container: &VaggaContainerConfig,
-        info: &ContainerCommandConfig,
+        info: &ServiceSpec,
         image_volumes: &BTreeMap<PathBuf, PersistentVolumeOptions>,
         (is_host_root, cover, reads_storage, convention): (
             bool,
@@ -441,7 +468,7 @@ impl InvocationWideSettings<'_> {
 
     /// Returns whether a command needs to read `.vagga`, because its command line mentions that directory or
     /// its working directory is inside it.
-    fn reads_storage(&self, info: &ContainerCommandConfig, arguments: &[String]) -> bool {
+    fn reads_storage(&self, info: &ServiceSpec, arguments: &[String]) -> bool {
         let mentions_storage = |text: &str| masking::mentions_vagga_dir(text.as_ref());
         let work_dir = self.work_dir(info.work_dir.as_deref());
         mentions_storage(&format!("{:?}", info.run))
@@ -454,7 +481,7 @@ impl InvocationWideSettings<'_> {
     fn create_bind_sources(
         &self,
         container: &VaggaContainerConfig,
-        info: &ContainerCommandConfig,
+        info: &ServiceSpec,
         convention: DefaultMountConvention,
         cover: &MaskedProjectDirs,
     ) -> Result<(), VaggaError> {
@@ -493,7 +520,7 @@ impl InvocationWideSettings<'_> {
     /// Returns the mount source for the command's `~/.cache`.
     fn home_cache(
         &self,
-        info: &ContainerCommandConfig,
+        info: &ServiceSpec,
         setup_tasks: &RefCell<Vec<StorageSetupTask>>,
     ) -> Option<BindMountSource> {
         let owner = (info.external_user_id.unwrap_or(info.user_id), info.group_id);
@@ -527,7 +554,7 @@ impl InvocationWideSettings<'_> {
     fn create_cache_dirs(
         &self,
         container: &VaggaContainerConfig,
-        info: &ContainerCommandConfig,
+        info: &ServiceSpec,
     ) -> Result<(), VaggaError> {
         let volumes = container.volumes.values().chain(info.volumes.values());
         for volume in volumes {
@@ -586,10 +613,7 @@ pub fn check_external_volumes(project: &VaggaProject) -> Result<(), VaggaError> 
 }
 
 /// Returns the user and group IDs of a command. Fails if one of them is not mapped in the container.
-fn command_ids(
-    info: &ContainerCommandConfig,
-    maps: &ContainerIdMaps,
-) -> Result<CommandUidAndGids, VaggaError> {
+fn command_ids(info: &ServiceSpec, maps: &ContainerIdMaps) -> Result<CommandUidAndGids, VaggaError> {
     let mapped_uid = info.external_user_id.unwrap_or(info.user_id);
     let check = |map: &sys::namespace::UserNamespaceIdMap, id: u32, key: &str| {
         map.to_outside(id).map(drop).ok_or_else(|| {
@@ -623,21 +647,13 @@ fn command_ids(
         swaps_with_root: false,
         gid: info.group_id,
         groups: info.supplementary_gids.clone(),
-        limits: PrivilegeLimits {
-            capabilities: info.capabilities.clone(),
-            forbids_new_privileges: info.no_new_privileges,
-            ulimits: info
-                .ulimits
-                .iter()
-                .map(|(name, limit)| (name.clone(), [limit.soft, limit.hard]))
-                .collect(),
-        },
+        limits: info.privileges.clone(),
     })
 }
 
 /// Returns whether the command mounts `!VaggaBin`, the directory of the host's vagga binary. That directory
 /// may belong to the user, so such a command must not be able to remount it writable.
-fn has_vagga_binary(container: &VaggaContainerConfig, info: &ContainerCommandConfig) -> bool {
+fn has_vagga_binary(container: &VaggaContainerConfig, info: &ServiceSpec) -> bool {
     container
         .volumes
         .values()

@@ -1,35 +1,28 @@
-//! Sorts the `sysctls` of a service by namespace, because different processes own the two namespaces.
+//! Applies the `sysctls` of a service by namespace, because different processes own the two namespaces.
 
 use std::io;
 
 use common::container::sysctl::{self, SysctlNamespace};
+use common::service::ServicePrivileges;
 use vagga_base::failure::{VaggaError, exit};
-use vagga_project::config::ContainerCommandConfig;
 
-#[derive(Debug, Default)]
-pub struct ServiceSysctls(Vec<(SysctlNamespace, String, String)>);
-
-impl ServiceSysctls {
-    /// Fails if a parameter would change the host.
-    pub fn of(info: &ContainerCommandConfig) -> Result<ServiceSysctls, VaggaError> {
-        let mut all = Vec::new();
-        for (name, value) in &info.sysctls {
-            let refuse =
-                |reason: String| VaggaError::new(format!("sysctls: {name} {reason}")).with_exit(exit::SETUP);
-            let namespace = SysctlNamespace::of(name).map_err(refuse)?;
-            if namespace == SysctlNamespace::Network && info.network.is_none() {
-                return Err(refuse(
-                    "needs `network`, because the service shares the host's network".into(),
-                ));
-            }
-            all.push((namespace, name.clone(), value.clone()));
+/// Fails if a parameter would change the host.
+pub fn check(privileges: &ServicePrivileges, has_own_network: bool) -> Result<(), VaggaError> {
+    for name in privileges.sysctls.keys() {
+        let refuse =
+            |reason: String| VaggaError::new(format!("sysctls: {name} {reason}")).with_exit(exit::SETUP);
+        if SysctlNamespace::of(name).map_err(refuse)? == SysctlNamespace::Network && !has_own_network {
+            return Err(refuse(
+                "needs `network`, because the service shares the host's network".into(),
+            ));
         }
-        Ok(ServiceSysctls(all))
     }
+    Ok(())
+}
 
-    /// Sets the parameters of `namespace`. This process must have entered the service's namespace of that kind.
-    pub fn apply(&self, namespace: SysctlNamespace) -> io::Result<()> {
-        let mut selected = self.0.iter().filter(|(other, ..)| *other == namespace);
-        selected.try_for_each(|(_, name, value)| sysctl::set(name, value))
-    }
+/// Sets the parameters of `namespace`. This process must have entered the service's namespace of that kind.
+pub fn apply(privileges: &ServicePrivileges, namespace: SysctlNamespace) -> io::Result<()> {
+    let sysctls = privileges.sysctls.iter();
+    let mut selected = sysctls.filter(|(name, _)| SysctlNamespace::of(name) == Ok(namespace));
+    selected.try_for_each(|(name, value)| sysctl::set(name, value))
 }

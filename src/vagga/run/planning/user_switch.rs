@@ -9,7 +9,7 @@ use std::path::Path;
 use sys::path::ConfinedRootDir;
 use vagga_base::failure::{IoErrorContextExt, VaggaError, exit};
 use vagga_base::ids::{self, ContainerIdMaps};
-use vagga_project::config::{CommandScriptOrArgv, ContainerCommandConfig};
+use vagga_project::config::{CommandScriptOrArgv, ServiceSpec};
 use vagga_project::storage::{ContainerImage, ImageStartupConfig};
 
 use super::image_command;
@@ -24,7 +24,7 @@ const MAX_SCRIPT_BYTES: u64 = 256 << 10;
 /// Fails if the service `name` would switch to a user that `maps` lacks.
 pub fn check(
     name: &str,
-    info: &ContainerCommandConfig,
+    info: &ServiceSpec,
     image: &ContainerImage,
     maps: &ContainerIdMaps,
 ) -> Result<(), VaggaError> {

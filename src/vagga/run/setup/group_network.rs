@@ -13,7 +13,7 @@ use common::container::plan::FileOwnerOverride;
 use common::container::{BindMountSource, MountOperation};
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
 use vagga_base::ids::ContainerIdMaps;
-use vagga_project::config::{ContainerCommandConfig, ServiceCommandConfig};
+use vagga_project::config::{ServiceCommandConfig, ServiceSpec};
 use vagga_project::container::hosts;
 
 use crate::network::dns_server::{ServiceDnsServer, settings_entries};
@@ -45,10 +45,10 @@ enum ServiceNetworkAttachment {
 
 /// Returns the effective configuration of a service. A `!BridgeCommand` service always runs as root in the
 /// user namespace that owns the network, so its configured user and group IDs are ignored.
-pub fn effective_config(command: &ServiceCommandConfig) -> Cow<'_, ContainerCommandConfig> {
+pub fn effective_config(command: &ServiceCommandConfig) -> Cow<'_, ServiceSpec> {
     match command {
         ServiceCommandConfig::Command(info) => Cow::Borrowed(info),
-        ServiceCommandConfig::BridgeCommand(info) => Cow::Owned(ContainerCommandConfig {
+        ServiceCommandConfig::BridgeCommand(info) => Cow::Owned(ServiceSpec {
             user_id: 0,
             external_user_id: None,
             group_id: 0,

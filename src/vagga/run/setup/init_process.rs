@@ -16,6 +16,7 @@ use std::time::Instant;
 use common::container::enter::overlay_in_memory;
 use common::container::sysctl::SysctlNamespace;
 use common::container::{MountOpError, MountOperation, MountPlan, show_descriptors_as_pid1};
+use common::service::Pid1Mode;
 use sys::path::ConfinedRootDir;
 use sys::poll::{self, SignalReceiver};
 use sys::process::{
@@ -28,12 +29,12 @@ use vagga_base::environ_file::EnvironmentVariableMap;
 use vagga_base::failure::{VaggaError, exit};
 use vagga_base::ids::{lock_mounts, privileges, start_with_locked_mounts};
 use vagga_base::sandbox::{ContainerSetupStage, hint_for};
-use vagga_project::config::command::Pid1Mode;
 use vagga_project::container::program::ProgramInvocation;
 use vagga_project::container::repository::GitRepositoryMounts;
 
 use super::{console, exec_report, oversized_variables, private_files};
 use crate::planning::spec::VaggaProcessSpec;
+use crate::planning::sysctls;
 use crate::planning::{home, terminal_name};
 use crate::session;
 use crate::supervision::init_channel::{InitProcessChannel, InitToLauncherMessage, LauncherToInitMessage};
@@ -81,10 +82,7 @@ fn try_run(
         // error.
         _ => return Ok(exit::SETUP),
     }
-    process
-        .sysctls
-        .apply(SysctlNamespace::Ipc)
-        .map_err(|e| setup_failure(e.to_string()))?;
+    sysctls::apply(&process.ids.limits, SysctlNamespace::Ipc).map_err(|e| setup_failure(e.to_string()))?;
     for task in &process.setup_tasks {
         task.run()?;
     }

@@ -3,9 +3,9 @@
 use std::io;
 use std::path::{Component, Path, PathBuf};
 
+use common::service::PersistentVolumeOptions;
 use sys::fs::{FileKind, FileLock, lock, lock_waiting};
 use vagga_base::failure::{VaggaError, exit};
-use vagga_project::config::volume::PersistentVolumeOptions;
 use vagga_project::config::{VaggaProject, references};
 use vagga_project::storage::{ProjectStorage, is_real_dir};
 

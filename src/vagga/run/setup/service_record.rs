@@ -20,7 +20,7 @@ use serde_derive::{Deserialize, Serialize};
 use sys::fs::lock;
 use sys::path::ConfinedRootDir;
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
-use vagga_project::config::{ContainerCommandConfig, VaggaProject};
+use vagga_project::config::{ServiceSpec, VaggaProject};
 use vagga_project::storage::ProjectStorage;
 
 use super::storage_path::ConfinedStoragePath;
@@ -118,7 +118,7 @@ impl ServiceRecord {
         self.state().is_some_and(|state| state.one_off_of.is_some())
     }
 
-    pub(crate) fn settings(&self) -> Option<ContainerCommandConfig> {
+    pub(crate) fn settings(&self) -> Option<ServiceSpec> {
         serde_json::from_reader(io::BufReader::new(self.dir.open_read(SETTINGS_FILE).ok()?)).ok()
     }
 

@@ -9,7 +9,7 @@ use common::config::document::read_inside;
 use sys::at;
 use sys::fs::{FileLock, lock, replace};
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
-use vagga_project::config::{ContainerCommandConfig, ProjectCommandConfig, VaggaProject};
+use vagga_project::config::{ProjectCommandConfig, ServiceSpec, VaggaProject};
 use vagga_project::storage::{ContainerImage, ProjectStorage};
 
 use super::rebase;
@@ -111,10 +111,10 @@ pub fn mark_outdated(project: &VaggaProject, storage: &ProjectStorage, service: 
 pub(crate) fn replaced_settings(
     project: &VaggaProject,
     record: &ServiceRecord,
-    info: &ContainerCommandConfig,
-) -> io::Result<Option<ContainerCommandConfig>> {
+    info: &ServiceSpec,
+) -> io::Result<Option<ServiceSpec>> {
     let identity = record.identity()?;
-    let has_recorded_hash = |settings: &ContainerCommandConfig| {
+    let has_recorded_hash = |settings: &ServiceSpec| {
         identity.split_whitespace().last() == Some(&settings_hash(project, settings).text)
     };
     let Some(mut recorded) = record.settings().filter(|_| !has_recorded_hash(info)) else {
@@ -125,7 +125,7 @@ pub(crate) fn replaced_settings(
     Ok(Some(recorded).filter(has_recorded_hash))
 }
 
-fn settings_hash(project: &VaggaProject, info: &ContainerCommandConfig) -> SettingsHash {
+fn settings_hash(project: &VaggaProject, info: &ServiceSpec) -> SettingsHash {
     let mut info = info.clone();
     // A service's address depends on the other services of the Compose file.
     if let Some(network) = &mut info.network {
@@ -153,7 +153,7 @@ fn claim(
     name: &Path,
     project: &VaggaProject,
     service: &str,
-    info: &ContainerCommandConfig,
+    info: &ServiceSpec,
     image_identity: &str,
 ) -> io::Result<Option<FileLock>> {
     let identity = format!("{image_identity}{}\n", settings_hash(project, info).text);

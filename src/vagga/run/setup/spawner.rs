@@ -19,6 +19,7 @@ use vagga_base::ids::{method_inside, translate_to_namespace};
 
 use crate::network::namespaces::JoinableNetworkNamespaces;
 use crate::planning::spec::{GeneratedDnsFileContents, VaggaProcessSpec};
+use crate::planning::sysctls;
 use crate::supervision::init_channel::{InitProcessChannel, LauncherToInitMessage};
 use crate::supervision::launcher::{ContainerProcessHandle, RunningCommandEventLoop};
 use crate::supervision::terminal::HANDLED_SIGNALS;
@@ -97,7 +98,7 @@ fn spawn(
         namespace::setns(user.as_fd(), NamespaceFlags::USER)?;
     }
     namespace::setns(network.net.as_fd(), NamespaceFlags::NET)?;
-    process.sysctls.apply(SysctlNamespace::Network)?;
+    sysctls::apply(&process.ids.limits, SysctlNamespace::Network)?;
     if let Some(uts) = &network.uts {
         namespace::setns(uts.as_fd(), NamespaceFlags::UTS)?;
     }

@@ -41,7 +41,7 @@ pub fn can_run_in_background(command: &ProjectCommandConfig) -> bool {
             && group
                 .children
                 .values()
-                .all(|c| c.info().ready.is_some() || c.info().job)
+                .all(|c| c.info().checks.ready.is_some() || c.info().job)
     };
     matches!(command, ProjectCommandConfig::Supervise(group) if group.keeps_running() || all_ready(group))
 }

@@ -338,7 +338,7 @@ fn prepare_exec(
     if target.has_file_access && settings.uid == service_uid {
         privileges::keep_file_access()?;
     }
-    settings.limits.apply()?;
+    privileges::restrict(&settings.limits)?;
     if settings.uid != 0 {
         privileges::share_streams();
     }

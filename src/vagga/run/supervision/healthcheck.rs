@@ -6,9 +6,9 @@
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
+use common::service::{ServiceHealthcheckConfig, ServiceLivenessCheck};
 use vagga_base::failure::VaggaError;
 use vagga_project::config::CommandScriptOrArgv;
-use vagga_project::config::command::{ServiceHealthcheckConfig, ServiceLivenessCheck};
 
 use super::check_output::CheckOutputPipe;
 use super::init_channel::{InitProcessChannel, InitToLauncherMessage};

@@ -10,6 +10,7 @@ use std::path::Path;
 use std::time::Instant;
 
 use common::cli::output::{print, print_stderr_colored};
+use common::service::Pid1Mode;
 use sys::poll::{self, FdPollCondition, SignalReceiver};
 use sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags};
 use sys::tty;
@@ -32,7 +33,6 @@ use crate::setup::init_process;
 use crate::setup::service_record::ServiceRecord;
 use vagga_base::failure::{IoErrorContextExt, VaggaError, exit};
 use vagga_base::sandbox::namespaces_refused;
-use vagga_project::config::command::Pid1Mode;
 
 /// Signals that terminate vagga. vagga exits only after its child processes have exited.
 const FATAL_SIGNALS: [i32; 3] = [libc::SIGHUP, libc::SIGUSR1, libc::SIGUSR2];

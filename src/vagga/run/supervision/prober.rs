@@ -16,6 +16,7 @@ use std::{io, thread};
 
 use common::daemon::http_check::HttpCheckTarget;
 use common::daemon::ready_notification::{self, listener_owner};
+use common::service::{CommandScriptOrArgv, ServiceChecks, ServiceNetworkConfig};
 use sys::fs::{FileKind, FileStatMetadata};
 use sys::listeners::ListenerOwnerCheckResult;
 use sys::path::ConfinedRootDir;
@@ -24,7 +25,6 @@ use sys::process::{
 };
 use vagga_base::failure::VaggaError;
 use vagga_project::config::children::tcp_addresses;
-use vagga_project::config::command::{CommandScriptOrArgv, ContainerCommandConfig};
 use vagga_project::container::program::ProgramInvocation;
 
 use super::file_wait;
@@ -75,8 +75,17 @@ impl ServiceProbes {
     ///
     /// Fails with exit code 121 for an invalid check, which configuration validation should already have
     /// rejected.
-    pub fn new(info: &ContainerCommandConfig, shell: &[String]) -> Result<Option<ServiceProbes>, VaggaError> {
-        let service_ip: Option<IpAddr> = info.network.as_ref().and_then(|n| n.ip.parse().ok());
+    pub fn new(
+        checks: &ServiceChecks,
+        network: Option<&ServiceNetworkConfig>,
+        shell: &[String],
+    ) -> Result<Option<ServiceProbes>, VaggaError> {
+        let ServiceChecks {
+            ready,
+            health,
+            healthcheck,
+        } = checks;
+        let service_ip: Option<IpAddr> = network.and_then(|n| n.ip.parse().ok());
         let condition =
             |tcp: &Option<String>, http: &Option<String>, command: &Option<CommandScriptOrArgv>| {
                 if let Some(tcp) = tcp {
@@ -98,12 +107,12 @@ impl ServiceProbes {
         let mut probes = ServiceProbes {
             readiness: None,
             liveness: None,
-            healthcheck: info.healthcheck.as_ref().and_then(|check| {
+            healthcheck: healthcheck.as_ref().and_then(|check| {
                 let program = ProgramInvocation::new(check.command.as_ref()?, shell, &[]);
                 Some((program, HealthcheckSchedule::new(check)))
             }),
         };
-        if let Some(ready) = &info.ready {
+        if let Some(ready) = ready {
             let file = ready.file.clone().map(HealthProbeCondition::File);
             let condition = condition(&ready.tcp, &ready.http, &ready.command).or(file);
             probes.readiness = Some(ReadinessProbe {
@@ -111,7 +120,7 @@ impl ServiceProbes {
                 interval: ready.interval,
             });
         }
-        if let Some(health) = &info.health {
+        if let Some(health) = health {
             probes.liveness = Some(LivenessProbeSpec {
                 condition: condition(&health.tcp, &health.http, &health.command)
                     .ok_or_else(|| invalid("health"))?,

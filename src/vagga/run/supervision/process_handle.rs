@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use std::io;
 use std::time::Instant;
 
+use common::service::Pid1Mode;
 use sys::poll;
 use sys::process::{self, ChildProcess, ChildWaitStatus};
-use vagga_project::config::command::Pid1Mode;
 
 use super::init_channel::{InitProcessChannel, InitToLauncherMessage, LauncherToInitMessage};
 use super::terminal::ControllingTerminal;

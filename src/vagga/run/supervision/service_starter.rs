@@ -9,16 +9,15 @@ use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::rc::Rc;
 
+use common::service::ServiceRestartPolicy;
 use sys::fs::FileLock;
 use sys::process::signal_by_name;
 use vagga_base::anonymous_volume::AnonymousVolumeOwner;
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
 use vagga_base::ids;
 use vagga_base::options::VaggaGlobalOptions;
-use vagga_project::config::command::ServiceRestartPolicy;
 use vagga_project::config::{
-    CommandScriptOrArgv, ContainerCommandConfig, ServiceCommandConfig, ServiceGroupConfig, VaggaProject,
-    settings_files,
+    CommandScriptOrArgv, ServiceCommandConfig, ServiceGroupConfig, ServiceSpec, VaggaProject, settings_files,
 };
 use vagga_project::container::hosts;
 use vagga_project::images::build::mounted_sources::project_mounts;
@@ -57,7 +56,7 @@ pub struct ServiceGroupPlanner<'a> {
 impl<'a> ServiceGroupPlanner<'a> {
     /// Builds the process spec that runs `info` in place of the service at `index`, including the `/etc/hosts`
     /// and `/etc/resolv.conf` files for the group's network.
-    pub fn plan(&self, index: usize, info: &ContainerCommandConfig) -> Result<VaggaProcessSpec, VaggaError> {
+    pub fn plan(&self, index: usize, info: &ServiceSpec) -> Result<VaggaProcessSpec, VaggaError> {
         let (child, _) = self.service(index)?;
         let name_resolution = match self.network {
             Some(network) => network.name_resolution(index),
@@ -188,12 +187,12 @@ impl GroupServiceStarter<'_> {
         };
         let mut compose = project.compose.clone();
         compose.volume_names.clone_from(&update.volume_names);
+        compose.movable_ports.clone_from(&update.movable_ports);
         let origin = Rc::new(ServiceOrigin {
             project: VaggaProject {
                 compose,
                 config: update.config.clone(),
                 work_dir: update.work_dir.clone(),
-                movable_ports: update.movable_ports.clone(),
                 settings: settings_files::read(&project.root, &variable)?,
                 ..project.clone()
             },
@@ -341,7 +340,7 @@ impl GroupServiceStarter<'_> {
         }
         process.grace = origin.group.stop_timeout(&info);
         process.service = ServiceProcessOptions {
-            stop_signal: info.stop_signal.as_deref().and_then(signal_by_name),
+            stop_signal: info.stop.stop_signal.as_deref().and_then(signal_by_name),
             reports_exec: origin.group.keeps_running(),
             has_own_session: stdin_source(&origin.group, &info) != ServiceStdinSource::Inherited,
         };
@@ -375,7 +374,7 @@ impl GroupServiceStarter<'_> {
         let (info, shared_network) = (command.info().clone(), self.shared_network);
         let (moved_ports, port_forwarder) = match &self.network {
             Some((network, all)) if origin.group.keeps_running() => {
-                let movable = origin.project.movable_ports.iter();
+                let movable = origin.project.compose.movable_ports.iter();
                 let preferred = movable.map(|port| (*port, *self.moved_ports.get(port).unwrap_or(port)));
                 let ports = network.open_service_ports(index, &preferred.collect())?;
                 (ports.moved.clone(), forward_ports(ports, all)?)
@@ -434,7 +433,7 @@ pub(super) fn forward_ports(
     })
 }
 
-pub(super) fn stdin_source(group: &ServiceGroupConfig, info: &ContainerCommandConfig) -> ServiceStdinSource {
+pub(super) fn stdin_source(group: &ServiceGroupConfig, info: &ServiceSpec) -> ServiceStdinSource {
     match info.run {
         _ if info.tty => ServiceStdinSource::Tty,
         _ if info.stdin_open => ServiceStdinSource::OpenPipe,

@@ -3,8 +3,8 @@
 
 use std::time::{Duration, Instant};
 
+use common::service::CommonCommandOptions;
 use vagga_base::failure::VaggaError;
-use vagga_project::config::command::CommonCommandOptions;
 
 use super::background::PrerequisiteServices;
 use super::control_socket::ServiceGroupControlSocket;

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use vagga_base::failure::{IoErrorContextExt, VaggaError, exit};
 use vagga_base::ids;
 use vagga_project::config::command::ServiceGroupStopMode;
-use vagga_project::config::{ContainerCommandConfig, ServiceCommandConfig, ServiceGroupConfig};
+use vagga_project::config::{ServiceCommandConfig, ServiceGroupConfig, ServiceSpec};
 
 use super::background::PrerequisiteServices;
 use super::control_socket::ServiceGroupControlSocket;
@@ -238,20 +238,19 @@ pub fn require_services<'a>(
 /// example because of `--only`, are ignored.
 fn supervision_rules(
     group: &ServiceGroupConfig,
-    info: &ContainerCommandConfig,
+    info: &ServiceSpec,
     children: &[(&str, &ServiceCommandConfig)],
 ) -> ServiceSupervisionRules {
     let index = |name: &String| children.iter().position(|(n, _)| n == name);
     ServiceSupervisionRules {
-        after: info.after.iter().filter_map(index).collect(),
-        after_start: info.after_start.iter().filter_map(index).collect(),
+        after: info.dependencies.after.iter().filter_map(index).collect(),
+        after_start: info.dependencies.after_start.iter().filter_map(index).collect(),
         reports_exec: group.keeps_running(),
         stop_timeout: Some(group.stop_timeout(info)),
-        readiness_timeout: info.ready.as_ref().map(|r| r.timeout),
-        port: info.ready.as_ref().and_then(|r| r.endpoint()),
+        readiness_timeout: info.checks.ready.as_ref().map(|r| r.timeout),
+        port: info.checks.ready.as_ref().and_then(|r| r.endpoint()),
         job: info.job,
-        restart: info.restart,
-        max_restarts: info.max_restarts,
+        restart: info.restart_rules(),
     }
 }
 

@@ -10,14 +10,14 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use common::service::ServiceWatchRule;
 use sys::fs::{FileKind, FileStatMetadata, FileTimestamp};
 use sys::inotify::InotifyWatcher;
 use sys::path::ConfinedRootDir;
 
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
 use vagga_base::selection::{CompiledFileFilter, DockerignoreFile, is_transient};
-use vagga_project::config::command::ServiceWatchRule;
-use vagga_project::config::{ContainerCommandConfig, SetupStep, VaggaProject};
+use vagga_project::config::{ServiceSpec, SetupStep, VaggaProject};
 use vagga_project::dockerfile::sources::normalize;
 
 /// Editors and git change several files in quick succession.
@@ -44,7 +44,7 @@ pub struct SourceWatcher {
 impl SourceWatcher {
     pub fn new(
         project: &VaggaProject,
-        services: &[(&str, &ContainerCommandConfig)],
+        services: &[(&str, &ServiceSpec)],
     ) -> Result<SourceWatcher, VaggaError> {
         let mut trees = Vec::new();
         for (name, service) in services {
@@ -128,7 +128,7 @@ struct WatchedTree {
 impl WatchedTree {
     fn new(
         project: &VaggaProject,
-        (name, service): (&str, &ContainerCommandConfig),
+        (name, service): (&str, &ServiceSpec),
         rule: &ServiceWatchRule,
     ) -> Result<WatchedTree, String> {
         let (path, top) = (normalize(&rule.path), PathBuf::new());

@@ -7,7 +7,7 @@ use sys::fs::FileKind;
 use sys::path::ConfinedRootDir;
 use sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags};
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
-use vagga_project::config::{ContainerCommandConfig, VaggaProject, VaggaVolumeConfig};
+use vagga_project::config::{ServiceSpec, VaggaProject, VaggaVolumeConfig};
 
 use super::{WatchedChanges, join, source_metadata, unless_unavailable};
 use crate::planning::volumes::{DefaultMountConvention, PROJECT_MOUNT_POINT};
@@ -17,7 +17,7 @@ use crate::supervision::container_exec;
 /// Applies `changes` to the service whose init process is `pid`, and runs the rule's program.
 pub fn apply(
     project: &VaggaProject,
-    service: &ContainerCommandConfig,
+    service: &ServiceSpec,
     pid: i32,
     changes: &WatchedChanges,
 ) -> Result<(), VaggaError> {
@@ -57,7 +57,7 @@ fn in_child_process(action: &str, work: impl FnOnce() -> Result<u8, VaggaError>)
 
 fn copy_changes(
     project: &VaggaProject,
-    service: &ContainerCommandConfig,
+    service: &ServiceSpec,
     pid: i32,
     changes: &WatchedChanges,
     target: &Path,

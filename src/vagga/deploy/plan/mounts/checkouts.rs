@@ -41,8 +41,8 @@ pub fn assign(
     }
     for process in processes.iter_mut() {
         let is_pinned = pins(process);
-        let mounts = process.settings.mounts.clone();
-        for (point, mount) in &mut process.settings.mounts {
+        let mounts = process.mounts.clone();
+        for (point, mount) in &mut process.mounts {
             let ReleaseMount::Volume(ReleaseVolume {
                 checkout: Some(checkout),
                 is_read_only,

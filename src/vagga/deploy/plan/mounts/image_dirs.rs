@@ -6,9 +6,9 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
+use common::service::RootfsWriteMode;
 use sys::fs::FileKind;
 use vagga_project::config::CommandScriptOrArgv;
-use vagga_project::config::command::RootfsWriteMode;
 use vagga_project::storage::ImageStartupConfig;
 use vagga_run::planning::image_volumes;
 
@@ -127,5 +127,5 @@ fn may_have_written(context: &DeploymentContext, service: &PlannedReleaseProcess
     };
     service.info.write_mode != RootfsWriteMode::read_only
         || context.deployed.changed_files.contains_key(&service.name)
-        || service.settings.mounts.iter().any(is_writable_code)
+        || service.mounts.iter().any(is_writable_code)
 }

@@ -15,6 +15,7 @@ mod written;
 
 use super::record::{MountedVolume, Origin};
 use common::application::process::MountKinds;
+use common::service::RootfsWriteMode;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
@@ -28,7 +29,6 @@ use super::production::DeploymentContext;
 use crate::lithos::release_mounts::ReleaseMount;
 use crate::plan::project_files;
 use vagga_base::failure::VaggaError;
-use vagga_project::config::command::RootfsWriteMode;
 use vagga_project::config::{VaggaProject, VaggaVolumeConfig};
 use vagga_run::planning::volumes::PROJECT_MOUNT_POINT;
 
@@ -67,7 +67,7 @@ pub fn assign(
     let kinds = std::mem::take(&mut questions.kinds);
     questions.report(context, &services, problems);
     for (process, (mounts, origins, added_volumes, protection)) in processes.iter_mut().zip(planned) {
-        process.settings.mounts = mounts;
+        process.mounts = mounts;
         process.record.file_protection = protection;
         process.info.volumes.extend(added_volumes);
         apply_snapshots(process);
@@ -102,10 +102,7 @@ fn add_project_dir(
         .iter_mut()
         .filter(|process| containers.contains(&&process.info.container))
     {
-        process
-            .settings
-            .merged_dirs
-            .insert(PROJECT_MOUNT_POINT.into(), "".into());
+        process.merged_dirs.insert(PROJECT_MOUNT_POINT.into(), "".into());
         project_files::add_writable_dirs(process, &context.file.config.writable);
     }
     Ok(())
@@ -113,7 +110,7 @@ fn add_project_dir(
 
 /// Implements each `!Snapshot` by making the file system below it writable.
 fn apply_snapshots(process: &mut PlannedReleaseProcess) {
-    let mounts = &mut process.settings.mounts;
+    let mounts = &mut process.mounts;
     for (point, volume) in &process.info.volumes {
         if matches!(volume, VaggaVolumeConfig::Snapshot(snapshot) if snapshot.container.is_none()) {
             mounts.remove(point);
@@ -131,7 +128,7 @@ fn apply_snapshots(process: &mut PlannedReleaseProcess) {
 
 fn record_volumes(process: &mut PlannedReleaseProcess, origins: BTreeMap<PathBuf, Origin>) {
     for (point, origin) in origins {
-        if let Some(ReleaseMount::Volume(volume)) = process.settings.mounts.get(&point) {
+        if let Some(ReleaseMount::Volume(volume)) = process.mounts.get(&point) {
             let volume = MountedVolume {
                 name: volume.path.clone(),
                 is_read_only: volume.is_read_only,

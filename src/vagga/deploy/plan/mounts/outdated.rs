@@ -30,7 +30,7 @@ pub fn check_volumes(
             let mut paths = context.checkout.git().modified_since(commit, source);
             paths.retain(|path| {
                 let target = target(path);
-                let mount = enclosing_mount(&process.settings.mounts, &target);
+                let mount = enclosing_mount(&process.mounts, &target);
                 mount.is_some_and(|(above, _)| above == point)
                     && !file.ignores(&entry(path))
                     && reported.insert(path.clone())
@@ -107,7 +107,7 @@ fn seeded_mounts<'a>(
 ) -> Vec<(&'a PathBuf, &'a Path)> {
     let deployed = context.deployed.processes.values();
     let volumes = BTreeSet::from_iter(deployed.flat_map(|process| process.volumes.values()));
-    let is_deployed = |point: &PathBuf| matches!(process.settings.mounts.get(point), Some(ReleaseMount::Volume(volume)) if volumes.contains(&volume.path) && volume.checkout.is_none());
+    let is_deployed = |point: &PathBuf| matches!(process.mounts.get(point), Some(ReleaseMount::Volume(volume)) if volumes.contains(&volume.path) && volume.checkout.is_none());
     let mounts = process
         .info
         .volumes

@@ -15,9 +15,9 @@ use crate::plan::values::env_files;
 /// Mounts the entries of `secret-files` and `env-file-texts`. The former take precedence.
 pub fn add(process: &mut PlannedReleaseProcess, context: &DeploymentContext) {
     let config = &context.file.config;
-    let mut sources = process.settings.merged_dirs.clone();
+    let mut sources = process.merged_dirs.clone();
     for (point, volume) in &process.info.volumes {
-        if process.settings.mounts.contains_key(point) {
+        if process.mounts.contains_key(point) {
             sources.extend(project_source(volume).map(|source| (point.clone(), source.into())));
         }
     }
@@ -26,18 +26,12 @@ pub fn add(process: &mut PlannedReleaseProcess, context: &DeploymentContext) {
             let id = secret_file_id::for_file(path);
             let variables = &mut process.release.secret_variables;
             variables.insert(id.clone(), encrypted.clone());
-            process
-                .settings
-                .mounts
-                .insert(target, ReleaseMount::SecretFile { id });
+            process.mounts.insert(target, ReleaseMount::SecretFile { id });
         }
     }
     for (path, text) in &config.env_file_texts {
         for target in mounted_paths(process, &sources, path) {
-            if matches!(
-                process.settings.mounts.get(&target),
-                Some(ReleaseMount::SecretFile { .. })
-            ) {
+            if matches!(process.mounts.get(&target), Some(ReleaseMount::SecretFile { .. })) {
                 continue;
             }
             let ids =
@@ -48,7 +42,7 @@ pub fn add(process: &mut PlannedReleaseProcess, context: &DeploymentContext) {
                 path: path.clone(),
                 ids,
             };
-            process.settings.mounts.insert(target, mount);
+            process.mounts.insert(target, mount);
         }
     }
 }
@@ -64,8 +58,8 @@ fn mounted_paths(
             .strip_prefix(source)
             .ok()?;
         let target = join(point, relative);
-        let is_hidden = enclosing_mount(&process.settings.mounts, &target)
-            .is_some_and(|(above, _)| !point.starts_with(above));
+        let is_hidden =
+            enclosing_mount(&process.mounts, &target).is_some_and(|(above, _)| !point.starts_with(above));
         (!is_hidden).then_some(target)
     };
     sources.iter().filter_map(target).collect()
@@ -96,7 +90,7 @@ fn check_omitted_env_file(
         let is_hidden = service.info.volumes.iter().any(|(point, volume)| {
             let relative =
                 project_source(volume).and_then(|source| Path::new(path).strip_prefix(source).ok());
-            let target = relative.filter(|_| !service.settings.mounts.contains_key(point));
+            let target = relative.filter(|_| !service.mounts.contains_key(point));
             target
                 .zip(image)
                 .is_some_and(|(target, image)| image.files.kind(&join(point, target)).is_none())
@@ -145,9 +139,7 @@ pub fn check(
             );
         }
     }
-    let mounts = processes
-        .iter()
-        .flat_map(|process| process.settings.mounts.values());
+    let mounts = processes.iter().flat_map(|process| process.mounts.values());
     let provided = BTreeSet::from_iter(mounts.filter_map(|mount| match mount {
         ReleaseMount::EnvFile { path, .. } => Some(path),
         _ => None,

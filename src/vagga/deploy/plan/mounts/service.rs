@@ -14,10 +14,9 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use common::service::{PersistentVolumeOptions, RootfsWriteMode};
 use sys::fs::FileKind;
 use vagga_base::failure::VaggaError;
-use vagga_project::config::command::RootfsWriteMode;
-use vagga_project::config::volume::PersistentVolumeOptions;
 use vagga_project::config::{CommandScriptOrArgv, VaggaProject, VaggaVolumeConfig};
 use vagga_run::planning::image_volumes;
 use vagga_run::planning::service_mounts::{

@@ -20,7 +20,7 @@ pub fn check(
     let mut handled = BTreeSet::new();
     let mut data_dirs = BTreeSet::new();
     for process in processes.iter().filter(|process| !process.is_on_demand()) {
-        let mounts = &process.settings.mounts;
+        let mounts = &process.mounts;
         handled.extend(
             process
                 .info
@@ -60,10 +60,7 @@ pub fn check(
     });
     untracked.retain(|path| !is_accepted(file, path));
     let mut copied = BTreeSet::from_iter(context.build_context.forgotten_files.clone());
-    if processes
-        .iter()
-        .any(|process| !process.settings.merged_dirs.is_empty())
-    {
+    if processes.iter().any(|process| !process.merged_dirs.is_empty()) {
         copied.extend(context.files.forgotten(context.checkout));
     }
     copied.retain(|copy| !is_accepted(file, copy) && !untracked.iter().any(|path| copy.starts_with(path)));

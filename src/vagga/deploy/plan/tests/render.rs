@@ -115,7 +115,7 @@ fn describe(process: &PlannedReleaseProcess) -> Vec<String> {
             volume.origin,
         );
     }
-    for (point, mount) in &process.settings.mounts {
+    for (point, mount) in &process.mounts {
         match mount {
             ReleaseMount::ProjectFiles { copy, .. } => lines.push(format!(
                 "code: ./{} at {}",
@@ -145,8 +145,8 @@ fn describe(process: &PlannedReleaseProcess) -> Vec<String> {
     if !process.info.environ.is_empty() {
         lines.push(format!("variables: {}", json!(process.info.environ)));
     }
-    if !process.settings.extra_hosts.is_empty() {
-        lines.push(format!("hosts: {}", json!(process.settings.extra_hosts)));
+    if !process.info.production.extra_hosts.is_empty() {
+        lines.push(format!("hosts: {}", json!(process.info.production.extra_hosts)));
     }
     if let Some(traits) = &process.release.traits {
         lines.extend(traits.stays_exited.then(|| "stays exited".into()));

@@ -485,11 +485,7 @@ impl<'a> PasswordLinks<'a> {
             if is_literal(index, "command entrypoint", &format!("{:?}", info.run)) {
                 return Some(format!("the command line of {}", process.name));
             }
-            if is_literal(
-                index,
-                "healthcheck",
-                &format!("{:?}", (&info.healthcheck, &info.ready, &info.health)),
-            ) {
+            if is_literal(index, "healthcheck", &format!("{:?}", info.checks)) {
                 return Some(format!("the health check of {}", process.name));
             }
         }

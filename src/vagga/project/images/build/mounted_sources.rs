@@ -14,7 +14,7 @@ use vagga_base::ids::{self, ContainerIdMaps};
 use vagga_base::selection::{DockerignoreFile, FilteredDirWalkError, walk};
 
 use super::step::DockerfileInstructionStep;
-use crate::config::{ContainerCommandConfig, ServiceGroupConfig, SetupStep, VaggaProject, VaggaVolumeConfig};
+use crate::config::{ServiceGroupConfig, ServiceSpec, SetupStep, VaggaProject, VaggaVolumeConfig};
 use crate::dockerfile::context::literal_rule;
 use crate::dockerfile::instruction::{DockerfileCommandForm, DockerfileCopyInstruction, DockerfileOperation};
 use crate::dockerfile::sources::normalize;
@@ -125,7 +125,7 @@ impl<'a> ServiceInputsCache<'a> {
         project: &VaggaProject,
         storage: &ProjectStorage,
         group: &'a ServiceGroupConfig,
-        service: &'a ContainerCommandConfig,
+        service: &'a ServiceSpec,
     ) -> Option<ServiceInputs> {
         let all_mounts = group
             .children
@@ -146,7 +146,7 @@ impl ServiceInputs {
         project: &VaggaProject,
         storage: &ProjectStorage,
         mounted_paths: BTreeSet<&Path>,
-        service: &ContainerCommandConfig,
+        service: &ServiceSpec,
     ) -> Option<ServiceInputs> {
         let container = project.config.containers.get(&service.container)?;
         container
@@ -226,7 +226,7 @@ impl ServiceInputs {
 }
 
 /// Returns the mount point and the project path of each bind mount of `service`.
-pub fn project_mounts(service: &ContainerCommandConfig) -> impl Iterator<Item = (&Path, &Path)> {
+pub fn project_mounts(service: &ServiceSpec) -> impl Iterator<Item = (&Path, &Path)> {
     service.volumes.iter().filter_map(|(point, volume)| match volume {
         VaggaVolumeConfig::BindRW(source) | VaggaVolumeConfig::BindRO(source) => {
             Some((point.as_path(), source.strip_prefix("/work").ok()?))
@@ -249,7 +249,7 @@ struct InputScanner<'a> {
     storage: &'a ProjectStorage,
     root: &'a ConfinedRootDir,
     ids: ContainerIdMaps,
-    service: &'a ContainerCommandConfig,
+    service: &'a ServiceSpec,
     /// The project paths that any service of the group mounts.
     mounted_paths: BTreeSet<&'a Path>,
     /// Mounted directories that a service has made unreadable, as databases do.

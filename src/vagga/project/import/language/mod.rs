@@ -144,7 +144,7 @@ impl StarterVaggaConfig {
             0,
             GeneratedYamlMappingEntry::new("setup", GeneratedYamlValue::List(steps)),
         );
-        keys.push(vagga_compose::translate::auto_clean());
+        keys.push(auto_clean());
         self.containers.push(GeneratedYamlMappingEntry::new(
             name,
             GeneratedYamlValue::Map(keys),
@@ -211,6 +211,11 @@ fn step(tag: &'static str, value: GeneratedYamlValue) -> GeneratedYamlValue {
     GeneratedYamlValue::tagged(tag, value)
 }
 
+/// Returns the container key that deletes old images and layers, so that rebuilds do not fill the disk.
+fn auto_clean() -> GeneratedYamlMappingEntry {
+    GeneratedYamlMappingEntry::new("auto-clean", GeneratedYamlValue::boolean(true))
+}
+
 fn install(packages: &[&str]) -> GeneratedYamlValue {
     step("Install", GeneratedYamlValue::texts(packages.iter().copied()))
 }
@@ -245,7 +250,7 @@ fn add_dockerfile(draft: &mut StarterVaggaConfig, name: &str) {
     let setup = GeneratedYamlMappingEntry::new("setup", steps);
     draft.containers.push(GeneratedYamlMappingEntry::new(
         name,
-        GeneratedYamlValue::Map(vec![setup, vagga_compose::translate::auto_clean()]),
+        GeneratedYamlValue::Map(vec![setup, auto_clean()]),
     ));
     let run = GeneratedYamlValue::tagged("Command", GeneratedYamlValue::Map(keys));
     draft.commands.push(GeneratedYamlMappingEntry::new("run", run));

@@ -8,6 +8,7 @@ use std::path::{Component, Path, PathBuf};
 use common::container::dev::GENERATED_FILES_DIR;
 use common::container::plan::FileOwnerOverride;
 use common::container::{BindMountSource, MountOperation, dev};
+use common::service::{PersistentVolumeOptions, TmpfsVolumeOptions};
 use sys::mount::MountFlags;
 use sys::path::ConfinedRootDir;
 
@@ -15,8 +16,7 @@ use super::home;
 pub use super::service_mounts::DefaultMountConvention;
 use super::service_mounts::{ServiceMount, service_mounts};
 use vagga_base::failure::{VaggaError, exit};
-use vagga_project::config::volume::{PersistentVolumeOptions, TmpfsVolumeOptions};
-use vagga_project::config::{ContainerCommandConfig, ProjectConfig, VaggaContainerConfig, VaggaVolumeConfig};
+use vagga_project::config::{ProjectConfig, ServiceSpec, VaggaContainerConfig, VaggaVolumeConfig};
 use vagga_project::storage::masking::{self, MaskedProjectDirs};
 
 /// Mount point of the project inside the container.
@@ -170,7 +170,7 @@ fn home_cache(
 }
 
 /// Returns the names of the `!Persistent` volumes that a command mounts.
-pub fn persistent_volume_names(config: &ProjectConfig, info: &ContainerCommandConfig) -> BTreeSet<String> {
+pub fn persistent_volume_names(config: &ProjectConfig, info: &ServiceSpec) -> BTreeSet<String> {
     let container = config.containers.get(&info.container);
     let mut all: BTreeMap<&PathBuf, &VaggaVolumeConfig> = container.iter().flat_map(|c| &c.volumes).collect();
     all.extend(&info.volumes);

@@ -1,7 +1,8 @@
 //! Tests of the mount plans for plain containers, for each kind of volume and for invalid volumes.
 
+use common::lithos_config::container::TmpfsSubdirConfig;
+use common::service::SnapshotVolumeOptions;
 use vagga_base::ids::configured_range::default_ranges;
-use vagga_project::config::volume::{SnapshotVolumeOptions, TmpfsSubdirOptions};
 
 use super::*;
 
@@ -114,7 +115,7 @@ fn home_cache_is_mounted_unless_path_is_occupied() {
         VaggaVolumeConfig::Tmpfs(TmpfsVolumeOptions {
             size: None,
             mode: 0o755,
-            subdirs: BTreeMap::from([(name.into(), TmpfsSubdirOptions { mode: 0o755 })]),
+            subdirs: BTreeMap::from([(name.into(), TmpfsSubdirConfig { mode: 0o755 })]),
             files: BTreeMap::new(),
         })
     };
@@ -139,7 +140,7 @@ fn each_volume_kind_produces_its_operation() {
     let tmpfs = VaggaVolumeConfig::Tmpfs(TmpfsVolumeOptions {
         size: Some(5),
         mode: 0o700,
-        subdirs: BTreeMap::from([("x".into(), TmpfsSubdirOptions { mode: 0o755 })]),
+        subdirs: BTreeMap::from([("x".into(), TmpfsSubdirConfig { mode: 0o755 })]),
         files: BTreeMap::from([("x/f".into(), Some("text".into())), ("g".into(), None)]),
     });
     let snapshot = VaggaVolumeConfig::Snapshot(SnapshotVolumeOptions {

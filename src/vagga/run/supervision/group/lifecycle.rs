@@ -19,9 +19,10 @@
 use std::time::Instant;
 
 use common::cli::units::duration;
+use common::service::ServiceRestartPolicy;
 use sys::process::ChildWaitStatus;
 use vagga_base::failure::exit;
-use vagga_project::config::command::{ServiceGroupStopMode, ServiceRestartPolicy};
+use vagga_project::config::command::ServiceGroupStopMode;
 
 use super::member::{
     ServiceGroupMember, ServiceHealthcheckState, ServiceLifecyclePhase, ServiceSupervisionRules,
@@ -374,7 +375,7 @@ impl ServiceGroupStateMachine {
             ServiceLifecyclePhase::Running { .. } => {
                 let timeout = duration(member.rules.readiness_timeout.unwrap_or_default());
                 let reason = format!("is not ready after {timeout}");
-                if member.rules.restart == ServiceRestartPolicy::never {
+                if member.rules.restart.policy == ServiceRestartPolicy::never {
                     if keeps_running {
                         return self.on_unhealthy(child, &reason, now);
                     }

@@ -3,8 +3,8 @@
 
 use std::time::{Duration, Instant};
 
+use common::service::RestartRules;
 use sys::process::ChildWaitStatus;
-use vagga_project::config::command::ServiceRestartPolicy;
 
 use super::ServiceControlRequest;
 
@@ -32,9 +32,7 @@ pub struct ServiceSupervisionRules {
     /// Whether the service is a job that runs once to completion. Services that depend on it start after it
     /// exits with code 0, and its exit does not stop the service group.
     pub job: bool,
-    /// The restart policy.
-    pub restart: ServiceRestartPolicy,
-    pub max_restarts: Option<u32>,
+    pub restart: RestartRules,
 }
 
 /// The state of a service's `healthcheck`.
@@ -217,19 +215,12 @@ impl ServiceGroupMember {
     /// is true, the service missed its readiness timeout, and the exit counts as a failure regardless of the
     /// status.
     pub fn should_restart(&self, status: ChildWaitStatus, timed_out: bool) -> bool {
-        match self.rules.restart {
-            _ if self.runs_once => false,
-            _ if self
+        let has_failed = timed_out || status.exit_code() != 0;
+        !self.runs_once
+            && self
                 .rules
-                .max_restarts
-                .is_some_and(|max| self.automatic_restarts >= max) =>
-            {
-                false
-            }
-            ServiceRestartPolicy::never => false,
-            ServiceRestartPolicy::on_failure => timed_out || status.exit_code() != 0,
-            ServiceRestartPolicy::always => true,
-        }
+                .restart
+                .allow_restart(has_failed, self.automatic_restarts)
     }
 
     /// Schedules a restart and returns its delay. The delay starts at 100 ms and doubles up to a maximum of

@@ -1,7 +1,7 @@
 //! Property tests of the invariants that hold for any sequence of events.
 
 use super::*;
-use crate::ServiceRestartPolicy;
+use common::service::{RestartRules, ServiceRestartPolicy};
 
 fn events() -> impl Strategy<Value = ServiceGroupEvent> {
     let signal = prop_oneof![
@@ -38,7 +38,10 @@ fn rules() -> impl Strategy<Value = Vec<ServiceSupervisionRules>> {
                 after: if index == 0 { Vec::new() } else { after },
                 readiness_timeout: ready.map(Duration::from_secs),
                 job: job && ready.is_none(),
-                restart,
+                restart: RestartRules {
+                    policy: restart,
+                    max_restarts: None,
+                },
                 ..ServiceSupervisionRules::default()
             }
         })

@@ -1,6 +1,6 @@
 //! Tests of service dependencies, readiness checks and restarts.
 
-use vagga_project::config::command::ServiceRestartPolicy;
+use common::service::ServiceRestartPolicy;
 
 use super::*;
 
@@ -20,9 +20,12 @@ fn ready_within(seconds: u64) -> ServiceSupervisionRules {
     }
 }
 
-fn restart(restart: ServiceRestartPolicy) -> ServiceSupervisionRules {
+fn restart(policy: ServiceRestartPolicy) -> ServiceSupervisionRules {
     ServiceSupervisionRules {
-        restart,
+        restart: common::service::RestartRules {
+            policy,
+            max_restarts: None,
+        },
         ..ServiceSupervisionRules::default()
     }
 }
@@ -243,7 +246,7 @@ fn readiness_timeout_restarts_service_with_restart_policy() {
     let rules = [(
         "db",
         ServiceSupervisionRules {
-            restart: ServiceRestartPolicy::on_failure,
+            restart: restart(ServiceRestartPolicy::on_failure).restart,
             ..ready_within(1)
         },
     )];

@@ -2,13 +2,49 @@
 
 use std::collections::BTreeSet;
 
-use crate::model::build::ComposeBuild;
+use super::build::{ComposeBuild, is_same_image};
+use super::{ComposeProject, ComposeService};
 use crate::variables::InterpolationContext;
 use crate::variables::interpolate::interpolate_variables;
 use crate::words;
 
+impl ComposeProject {
+    /// Returns the images that `build` takes from other services, each with its service. A service is found through
+    /// `additional_contexts`, or by its `image` name.
+    pub fn base_images(&self, build: &ComposeBuild) -> Vec<(String, &ComposeService)> {
+        let references = find(build);
+        let spellings = |image: &str| {
+            BTreeSet::from_iter(
+                references
+                    .iter()
+                    .filter(|name| is_same_image(name, image))
+                    .cloned(),
+            )
+        };
+        let mut images = Vec::new();
+        for (name, service) in &build.service_contexts {
+            if let Some(service) = self.services.get(service) {
+                let mut names = spellings(name);
+                names.insert(name.clone());
+                images.extend(names.into_iter().map(|name| (name, service.as_ref())));
+            }
+        }
+        for service in self.services_in_order() {
+            if service
+                .build
+                .iter()
+                .any(|other| other.is_used && !other.is_same_as(build))
+            {
+                let names = spellings(service.image.as_deref().unwrap_or_default());
+                images.extend(names.into_iter().map(|name| (name, service)));
+            }
+        }
+        images
+    }
+}
+
 /// Returns the names after `FROM` and `--from=` with their arguments expanded, except for the Dockerfile's own stages.
-pub fn find(build: &ComposeBuild) -> BTreeSet<String> {
+fn find(build: &ComposeBuild) -> BTreeSet<String> {
     let text = build.dockerfile_text.as_deref().unwrap_or_default();
     let context = InterpolationContext::default();
     let mut arguments = context.scope();

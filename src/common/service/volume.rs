@@ -3,13 +3,10 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use common::config::keys::{HasConfigSchema, keys};
-use common::config::schema::{ConfigPathConstraint, ConfigValueSchema, MODE, YamlMappingKeyConstraint};
+use crate::config::keys::keys;
+use crate::config::schema::{ConfigPathConstraint, ConfigValueSchema, MODE, YamlMappingKeyConstraint};
+use crate::lithos_config::container::{SUBDIRS, TmpfsSubdirConfig};
 
-const SUBDIRS: ConfigValueSchema = ConfigValueSchema::Map(
-    YamlMappingKeyConstraint::Path(ConfigPathConstraint::Relative),
-    &TmpfsSubdirOptions::KIND,
-);
 const FILES: ConfigValueSchema = ConfigValueSchema::Map(
     YamlMappingKeyConstraint::Path(ConfigPathConstraint::Relative),
     &ConfigValueSchema::Nullable(&ConfigValueSchema::Text),
@@ -50,17 +47,9 @@ keys! {
         /// Permissions of the root directory.
         mode: u32 as MODE = 0o1777,
         /// Directories to create in the volume.
-        subdirs: BTreeMap<PathBuf, TmpfsSubdirOptions> as SUBDIRS,
+        subdirs: BTreeMap<PathBuf, TmpfsSubdirConfig> as SUBDIRS,
         /// Files to create in the volume, with their contents.
         files: BTreeMap<PathBuf, Option<String>> as FILES,
-    }
-}
-
-keys! {
-    /// Options of a directory in a `!Tmpfs`.
-    pub struct TmpfsSubdirOptions {
-        /// Permissions of the directory.
-        mode: u32 as MODE = 0o755,
     }
 }
 
@@ -80,6 +69,7 @@ keys! {
 
 keys! {
     /// Options of `!Persistent`.
+    #[derive(Default)]
     #[scalar(name)]
     pub struct PersistentVolumeOptions {
         /// Name of the volume. Volumes with the same name share their data.
