@@ -1,4 +1,4 @@
-# Container file keys that Compose services need: groups, rlimits, hostnames and PID 1.
+# Container file keys that Compose services need: groups, rlimits, umask, hostnames and PID 1.
 # bats file_tags=root,young,long
 load lithos.bash
 load world.bash
@@ -29,6 +29,13 @@ refused() {
     refused 'unknown limit "files"' 'rlimits: {files: {soft: 1, hard: 1}}'
     refused 'rlimits.stack: `soft` exceeds' 'rlimits: {stack: {soft: -1, hard: 1}}'
     refused 'conflicts with fileno-limit' 'rlimits: {nofile: {soft: 9, hard: 9}}' 'fileno-limit: 10'
+}
+
+@test "umask replaces the default mask" {
+    script s <<< 'umask'
+    [ "$(inside s)" = 0022 ]
+    script s 'umask: 0o027' <<< 'umask'
+    [ "$(inside s)" = 0027 ]
 }
 
 @test "aliases and extra names are added to /etc/hosts" {

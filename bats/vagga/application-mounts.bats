@@ -139,6 +139,7 @@ services:
     networks: { default: { aliases: [backend] } }
     deploy: { replicas: 2, resources: { limits: { memory: 0.5g, cpus: "1.5" } } }
     ulimits: { nofile: { soft: 2048, hard: 4096 } }
+    umask: 0027
 YAML
     install -D /dev/null site/index.html
     commit
@@ -146,7 +147,7 @@ YAML
     deploy
     released "$summary" '[["proxy"], 2, 536870912, "job"]'
     released '[p["api"]["port"], p["api"]["on_unhealthy"], v.get("rollback_on_errors")]' '[9000, "restart", null]'
-    has "$(container_file web)" 127.0.0.1:2019 'cpu-quota: 150' 'nofile: {soft: 2048, hard: 4096}'
+    has "$(container_file web)" 127.0.0.1:2019 'cpu-quota: 150' 'nofile: {soft: 2048, hard: 4096}' 'umask: 0o27'
     has "$(container_file proxy)" 'tcp: "80"' /healthy 'old: "192.0.2.7"'
     has "$(container_file api)" /healthy '/tmp: !Scratch' 'keep-running: true'
     lacks "$(container_file api)" writable-root

@@ -309,7 +309,7 @@ COPY page.sh /page.sh
 EOF
     cat > web/page.sh <<'SH'
 until wget -qO /site/index.html http://store/first; do sleep 0.2; done
-echo "$TITLE" >> /site/index.html
+echo "$TITLE $(umask)" >> /site/index.html
 SH
     cat > compose.yaml <<EOF
 services:
@@ -318,6 +318,7 @@ services:
     command: sh -c '. /page.sh; exec httpd -f -p 80 -h /site'
     ports: ["\${PORT}:80"]
     environment: [TITLE]
+    umask: 0027
     volumes: [site:/site]
     depends_on:
       store: { condition: service_healthy }
@@ -347,7 +348,8 @@ EOF
     vagga up > out 2> err &
     pid=$!
     within 60 curl -s --noproxy '*' -o page http://127.0.0.1:28418/ || { cat out err; false; }
-    [ "$(cat page)" = $'from the image\nof the shop' ] || { cat page out err; false; }
+    [ "$(cat page)" = $'from the image\nof the shop 0027' ] || { cat page out err; false; }
+    [ "$(vagga exec web sh -c umask)" = 0027 ]
     kill "$pid"
     wait "$pid" || true
 }

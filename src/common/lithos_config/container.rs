@@ -35,6 +35,7 @@ const SECRETS: ConfigValueSchema =
 const WHOLE_SECONDS: ConfigValueSchema = ConfigValueSchema::Integer { min: 1, max: 86_400 };
 /// Schema for fractional seconds, up to one day. The parsed value is in milliseconds.
 const FRACTIONAL_SECONDS: ConfigValueSchema = ConfigValueSchema::Seconds { max: 86_400 };
+pub(crate) const UMASK: ConfigValueSchema = ConfigValueSchema::Mode { max: 0o777 };
 const CPU_SHARES: ConfigValueSchema = ConfigValueSchema::Integer { min: 2, max: 262_144 };
 const IO_WEIGHT: ConfigValueSchema = ConfigValueSchema::Integer { min: 1, max: 10_000 };
 const EXIT_CODES: ConfigValueSchema =
@@ -93,6 +94,8 @@ keys! {
         capabilities: Option<Vec<String>>,
         /// Namespaced kernel parameters. The sandbox's `sysctls` take precedence, and have the same rules.
         sysctls: BTreeMap<String, String>,
+        /// Permission bits that the process clears on new files. The default is `0o022`.
+        umask: Option<u32> as UMASK,
         /// Runs the program as PID 1 of a nested PID namespace, for init systems such as s6-overlay.
         pid1: bool,
         /// Whether the processes file may run this container as a daemon, as a command, or as either.

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use sys::capability::CapabilitySet;
 
 use crate::config::keys::keys;
+use crate::lithos_config::container::UMASK;
 use crate::lithos_config::rlimits::RlimitConfig;
 
 keys! {
@@ -24,6 +25,9 @@ keys! {
         /// Resource limits by name, such as `nofile`. A value above your own hard limit is lowered to that limit.
         #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
         ulimits: BTreeMap<String, RlimitConfig>,
+        /// Permission bits that the service's processes clear on new files, such as `0o027`.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        umask: Option<u32> as UMASK,
     }
 }
 

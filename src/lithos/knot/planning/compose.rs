@@ -224,6 +224,7 @@ fn process(
         open_files_hard_limit: limits.hard_fileno,
         core: limits.core,
         rlimits: policy::effective_rlimits(s.sandbox, s.container),
+        umask: s.container.umask,
         capabilities,
         ambient: !root && bridged,
         seccomp: s.sandbox.seccomp == config::sandbox::SeccompMode::Default,

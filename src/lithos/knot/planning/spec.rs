@@ -183,6 +183,7 @@ pub struct ContainerProcessSpec {
     pub core: Option<u64>,
     /// The `rlimits` of the container file. They replace the limits above.
     pub rlimits: Vec<EffectiveRlimit>,
+    pub umask: Option<u32>,
     /// The capabilities of the process. If the process does not run as root, it gets them only if the
     /// `ambient` field is set.
     pub capabilities: CapabilitySet,
@@ -552,6 +553,9 @@ impl fmt::Display for ContainerProcessSpec {
         }
         for limit in &self.rlimits {
             writeln!(f, "{limit}")?;
+        }
+        if let Some(mask) = self.umask {
+            writeln!(f, "umask {mask:04o}")?;
         }
         if self.is_pid1 {
             writeln!(f, "pid 1 of a nested namespace")?;

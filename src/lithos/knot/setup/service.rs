@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use common::container::{replace_procfs, show_descriptors_as_pid1};
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
+use nix::sys::stat;
 use sys::descriptors::{dup_at_least, remap_for_exec, set_non_dumpable};
 use sys::handover::inheritable;
 use sys::path::ConfinedRootDir;
@@ -299,6 +300,9 @@ fn prepare(
     arranged?;
     if descriptors.terminal == ServiceTerminalMode::FromStdin {
         tty::make_controlling(io::stdin().as_fd()).map_err(step("cannot set the controlling terminal"))?;
+    }
+    if let Some(mask) = process.umask {
+        stat::umask(stat::Mode::from_bits_truncate(mask));
     }
     rlimits::apply(process).map_err(step(
         "cannot set resource limits (lower this value in the container file)",

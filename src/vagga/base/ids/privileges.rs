@@ -9,6 +9,7 @@ use std::path::Path;
 use common::lithos_config::rlimits::RESOURCES;
 use common::service::ServicePrivileges;
 use nix::sys::resource::{getrlimit, setrlimit};
+use nix::sys::stat;
 use sys::capability::CapabilitySet;
 use sys::namespace::{self, IdMapWriteMethod, UidGidMapRange, UserNamespaceIdMap};
 use sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags};
@@ -43,6 +44,7 @@ pub fn restrict(privileges: &ServicePrivileges) -> Result<(), VaggaError> {
         capabilities,
         no_new_privileges,
         ulimits,
+        umask,
         // The processes that own the service's namespaces set these.
         sysctls: _,
     } = privileges;
@@ -53,6 +55,9 @@ pub fn restrict(privileges: &ServicePrivileges) -> Result<(), VaggaError> {
     }
     if *no_new_privileges {
         capability::no_new_privileges().map_err(failed)?;
+    }
+    if let Some(mask) = umask {
+        stat::umask(stat::Mode::from_bits_truncate(*mask));
     }
     for (name, resource) in RESOURCES {
         let Some(limit) = ulimits.get(name) else {

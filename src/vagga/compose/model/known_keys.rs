@@ -16,7 +16,7 @@ const SERVICE_PATH: &str = "services.*";
 pub(super) const SUPPORTED_SERVICE_KEYS: &str = "annotations attach build command configs container_name depends_on deploy develop dns dns_opt dns_search \
      entrypoint env_file environment expose extends extra_hosts healthcheck hostname image init links \
      network_mode networks platform ports profiles pull_policy read_only restart scale secrets shm_size \
-     stdin_open stop_grace_period stop_signal tmpfs tty ulimits user volumes working_dir";
+     stdin_open stop_grace_period stop_signal tmpfs tty ulimits umask user volumes working_dir";
 
 /// [`super::keys`] reports these keys of a service, unless it finds their value supported.
 const OTHER_SERVICE_KEYS: &str = "blkio_config cap_add cap_drop cgroup cgroup_parent cpu_count cpu_percent cpu_period cpu_quota \

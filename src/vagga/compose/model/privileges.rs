@@ -1,7 +1,8 @@
-//! The keys `cap_drop`, `cap_add`, `sysctls` and `security_opt` of a Compose service.
+//! The keys `cap_drop`, `cap_add`, `sysctls`, `security_opt` and `umask` of a Compose service.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use common::config::number;
 use common::container::sysctl::SysctlNamespace;
 use common::service::ServicePrivileges;
 use sys::capability::CapabilitySet;
@@ -27,6 +28,7 @@ impl SpecReader<'_> {
                 .into_iter()
                 .any(forbids_new_privileges),
             ulimits: self.ulimits(),
+            umask: self.umask(),
         }
     }
 
@@ -58,6 +60,23 @@ impl SpecReader<'_> {
             names.extend(self.differences.restriction(name));
         }
         names
+    }
+
+    /// As in YAML, only a number with a leading zero is octal.
+    fn umask(&mut self) -> Option<u32> {
+        let value = self.item.get("umask")?;
+        let text = value.text().filter(|text| !text.is_empty())?.to_lowercase();
+        let mask = if text.starts_with('0') {
+            number::parse_mode(&text)
+        } else {
+            number::parse(&text)
+        };
+        let mask = mask
+            .ok()
+            .and_then(|mask| mask.try_into().ok())
+            .filter(|mask| *mask <= 0o777);
+        let invalid = || value.warning("umask: expected an octal mask such as 0027");
+        self.differences.restriction(mask.ok_or_else(invalid))
     }
 
     fn sysctls(&mut self) -> BTreeMap<String, String> {

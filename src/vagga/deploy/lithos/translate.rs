@@ -91,6 +91,7 @@ pub fn container_file(
                 capabilities,
                 sysctls,
                 ulimits,
+                umask,
                 no_new_privileges: _,
             },
         tty,
@@ -167,6 +168,7 @@ pub fn container_file(
             .clone()
             .filter(|_| privileges.limits_production_capabilities()),
         sysctls: sysctls.clone(),
+        umask: *umask,
         tcp_ports: passed_socket(common.pass_tcp_socket.as_deref(), note)
             .into_iter()
             .collect(),
