@@ -13,8 +13,11 @@ use super::{ApplicationDeployConfig, ApplicationDeployFile};
 pub fn save(file: &ApplicationDeployFile, config: &ApplicationDeployConfig) -> Result<(), VaggaError> {
     let mut editor = YamlLineEditor::new(file.text.as_deref().unwrap_or_default());
     let mut changes = String::new();
-    let before = json!(file.config);
-    let after = json!(config);
+    let to_value = |config| {
+        serde_json::to_value(config).map_err(|e| VaggaError::new(format!("cannot edit {}: {e}", file.name)))
+    };
+    let before = to_value(&file.config)?;
+    let after = to_value(config)?;
     for schema in ApplicationDeployConfig::KEYS
         .iter()
         .filter(|key| before[key.name] != after[key.name])

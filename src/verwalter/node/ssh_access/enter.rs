@@ -103,16 +103,16 @@ fn authorize(
         }
         None => rules.authorize(signer, application)?,
     }
-    let sandbox = sandboxes.read_sandbox(application, &["application", "image_keys"])?;
+    let sandbox = |key| sandboxes.read_sandbox(application, &[key]);
     // The commands of another sandbox were written by the operator, who has not offered them to deploy keys.
-    if sandbox.application.is_none() {
+    if sandbox("application")?.application.is_none() {
         return Err(format!(
             "sandbox {application} has no key `application` in its YAML file; log in to the node to use \
              lithos directly"
         ));
     }
     let is_command = !matches!(request.action, ApplicationSshAction::Logs(_));
-    if is_command && !signer.is_owner() && !sandbox.image_keys.is_empty() {
+    if is_command && !signer.is_owner() && !sandbox("image_keys")?.image_keys.is_empty() {
         return Err(format!(
             "key {} cannot run commands in {application}, because its sandbox has `image-keys`; use an owner's key",
             signer.name
