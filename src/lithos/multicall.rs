@@ -98,10 +98,10 @@ const SUBCOMMANDS: &[MulticallSubcommand] = &[
 /// re-execute themselves, and other programs find them by their command line.
 const DAEMONS: [&str; 2] = ["tree", "knot"];
 
-const TOOL: CliProgramSpec<()> = CliProgramSpec {
+const TOOL: CliProgramSpec = CliProgramSpec {
     examples: &["lithos logs shop/web"],
     flags: &[CliOption::new(
-        (),
+        "--link",
         &["--link"],
         "Create the program names lithos_ps, lithos_tree and so on as hard links beside this executable",
     )],

@@ -8,6 +8,7 @@ pub mod completion;
 pub mod help_screen;
 pub mod log_period;
 pub mod manual;
+pub mod options;
 pub mod output;
 mod parser;
 pub mod phases;
@@ -20,6 +21,11 @@ mod table;
 mod tool;
 pub mod units;
 
+pub use crate::__options as options;
+pub use options::{CliOptions, CliValue, Expected, ToArgs, number_in};
 pub use parser::{CliParseResult, CommandLineGrammar, ParsedArgs};
-pub use table::{CliOption, OptionValueKind, PositionalArg, PositionalArgArity, ShellCompletionKind};
-pub use tool::{CliProgramSpec, CliSubcommandSpec, ManPageContent, help_section};
+pub use table::{
+    CliOption, OptionValueKind, PositionalArg, PositionalArgArity, ShellCompletionKind, flag, option,
+    positional,
+};
+pub use tool::{CliProgramSpec, CliSubcommandSpec, ManPageContent, help_section, process_args};

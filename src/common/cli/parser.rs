@@ -16,7 +16,7 @@ use crate::config::suggest;
 
 /// The options and positional arguments that a command accepts.
 #[derive(Debug, Clone, Copy)]
-pub struct CommandLineGrammar<'a, K> {
+pub struct CommandLineGrammar<'a, K = &'static str> {
     /// The command name for usage lines, such as `vagga build`.
     pub program: &'a str,
     /// First paragraph of the help text.
@@ -32,7 +32,7 @@ pub struct CommandLineGrammar<'a, K> {
 
 /// The options and positional arguments of a parsed command line.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ParsedArgs<K> {
+pub struct ParsedArgs<K = &'static str> {
     /// The options and their values, in the order given. An option with several values has one entry per
     /// value.
     pub options: Vec<(K, Option<String>)>,
@@ -50,6 +50,11 @@ impl<K> Default for ParsedArgs<K> {
 }
 
 impl<K: Copy + PartialEq> ParsedArgs<K> {
+    /// Removes and returns the first positional argument.
+    pub fn take_positional(&mut self) -> Option<String> {
+        self.positionals.drain(..self.positionals.len().min(1)).next()
+    }
+
     /// Returns whether the option `key` was given.
     pub fn has(&self, key: K) -> bool {
         self.options.iter().any(|(k, _)| *k == key)
@@ -80,7 +85,7 @@ impl<K: Copy + PartialEq> ParsedArgs<K> {
 
 /// The result of parsing a command line.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum CliParseResult<K> {
+pub enum CliParseResult<K = &'static str> {
     /// `--help` or `--help-all` was given. Contains the help text.
     Help(String),
     /// The command line is invalid. Contains the usage text, the error message and an optional hint, ending

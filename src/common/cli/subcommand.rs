@@ -30,7 +30,7 @@ pub struct MulticallSubcommand {
     /// One-line description for the list of commands, without a final period.
     pub about: &'static str,
     /// Returns the program's command-line definition (see [`CliProgramSpec::untyped`]).
-    pub tool: fn() -> CliProgramSpec<()>,
+    pub tool: fn() -> CliProgramSpec,
     /// The program's entry point, which returns the exit code.
     pub main: fn() -> i32,
 }
@@ -79,7 +79,7 @@ impl MulticallSubcommand {
     ///
     /// The subcommand may have its own subcommands, such as `encrypt` in `lithos crypt encrypt`. The nested
     /// subcommands are described as one positional argument, and their options are merged into one list.
-    fn command(&self) -> CliSubcommandSpec<()> {
+    fn command(&self) -> CliSubcommandSpec {
         let tool = (self.tool)();
         let mut flags = tool.flags.to_vec();
         for flag in tool.commands.iter().flat_map(|command| command.flags) {
@@ -148,9 +148,12 @@ pub fn requests_documentation(args: &[OsString]) -> bool {
 impl<K: Copy + PartialEq> CliProgramSpec<K> {
     /// Returns this command-line definition with the key type `K` of its options replaced by `()`, so that
     /// the definitions of different programs can be combined.
-    pub fn untyped(&self) -> CliProgramSpec<()> {
+    pub fn untyped(&self) -> CliProgramSpec {
         let untyped_flags = |flags: &[_]| -> &'static [_] {
-            let flags: Vec<_> = flags.iter().map(|flag| with_key::<K, ()>(flag, ())).collect();
+            let flags: Vec<_> = flags
+                .iter()
+                .map(|flag| with_key::<K, &str>(flag, flag.names[0]))
+                .collect();
             flags.leak()
         };
         let commands = self.commands.iter().map(|command| CliSubcommandSpec {
@@ -175,10 +178,10 @@ impl<K: Copy + PartialEq> CliProgramSpec<K> {
     }
 }
 
-impl CliProgramSpec<()> {
+impl CliProgramSpec {
     /// Adds `subcommands` to the help, man page and shell completions. If a command with the same name is
     /// already defined, the new subcommand replaces it and inherits its options.
-    pub fn with_subcommands(self, subcommands: &[MulticallSubcommand]) -> CliProgramSpec<()> {
+    pub fn with_subcommands(self, subcommands: &[MulticallSubcommand]) -> CliProgramSpec {
         let mut commands = self.commands.to_vec();
         let mut values = self.value_completions.to_vec();
         for subcommand in subcommands {

@@ -17,7 +17,7 @@ pub enum OptionValueKind {
 
 /// The declaration of a command-line option.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct CliOption<K> {
+pub struct CliOption<K = &'static str> {
     /// The key that identifies the option in the parsed arguments.
     pub key: K,
     /// All names of the option, including the leading dashes.
@@ -31,6 +31,41 @@ pub struct CliOption<K> {
     /// The number of names, from the start of `names`, that shell completion suggests when the user has typed
     /// only `-`. The option's other names are suggested once a letter is typed.
     pub suggested_names: usize,
+    /// The text of the value that applies if the option is not given.
+    pub default: Option<&'static str>,
+    /// The source of shell completions for the value.
+    pub completion: ShellCompletionKind,
+}
+
+/// Declares an option that takes no value.
+pub const fn flag(names: &'static [&'static str]) -> CliOption {
+    CliOption::new(names[0], names, "").default("false")
+}
+
+/// Declares an option that takes one value. The help shows `placeholder` for that value.
+pub const fn option(names: &'static [&'static str], placeholder: &'static str) -> CliOption {
+    CliOption::new(names[0], names, "").takes(placeholder)
+}
+
+/// Declares a positional argument. The type of its field determines its arity.
+pub const fn positional(name: &'static str) -> PositionalArg {
+    PositionalArg {
+        name,
+        arity: PositionalArgArity::Required,
+        help: "",
+        completion: ShellCompletionKind::Nothing,
+    }
+}
+
+impl PositionalArg {
+    /// Sets the help of an argument that several commands share.
+    pub const fn help(self, help: &'static str) -> PositionalArg {
+        PositionalArg { help, ..self }
+    }
+
+    pub const fn complete(self, completion: ShellCompletionKind) -> PositionalArg {
+        PositionalArg { completion, ..self }
+    }
 }
 
 impl<K: Copy> CliOption<K> {
@@ -43,7 +78,37 @@ impl<K: Copy> CliOption<K> {
             repeat: false,
             help,
             suggested_names: names.len(),
+            default: None,
+            completion: ShellCompletionKind::Nothing,
         }
+    }
+
+    /// Sets the help of an option that several commands share.
+    pub const fn help(self, help: &'static str) -> CliOption<K> {
+        CliOption { help, ..self }
+    }
+
+    pub const fn default(self, text: &'static str) -> CliOption<K> {
+        let default = Some(text);
+        CliOption { default, ..self }
+    }
+
+    pub const fn complete(self, completion: ShellCompletionKind) -> CliOption<K> {
+        CliOption { completion, ..self }
+    }
+
+    /// Makes the option take all arguments up to the next option.
+    pub const fn many(mut self) -> CliOption<K> {
+        if let OptionValueKind::One(placeholder) = self.value {
+            self.value = OptionValueKind::Many(placeholder);
+        }
+        self
+    }
+
+    /// Returns the name under which messages and generated command lines refer to the option.
+    pub fn long_name(&self) -> &'static str {
+        let long = self.names.iter().find(|name| name.starts_with("--"));
+        long.unwrap_or(&self.names[0])
     }
 
     /// Makes the option take one value and allows it to be repeated. `name` is the placeholder for the value

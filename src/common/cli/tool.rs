@@ -13,14 +13,14 @@ use super::help_screen::{FULL_HELP_OPTION, HelpPage, examples_section, is_full_h
 use super::output::{print, print_stderr};
 use super::subcommand::INVOCATION;
 use super::{
-    CliOption, CliParseResult, CommandLineGrammar, OptionValueKind, ParsedArgs, PositionalArg,
+    CliOption, CliOptions, CliParseResult, CommandLineGrammar, OptionValueKind, ParsedArgs, PositionalArg,
     PositionalArgArity, ShellCompletionKind, completion, manual,
 };
 use crate::config::suggest;
 
 /// The declaration of a subcommand, such as `lithos_crypt encrypt`.
 #[derive(Debug, Clone, Copy)]
-pub struct CliSubcommandSpec<K: 'static> {
+pub struct CliSubcommandSpec<K: 'static = &'static str> {
     pub name: &'static str,
     /// One-sentence description, without a final period.
     pub about: &'static str,
@@ -45,7 +45,7 @@ pub struct ManPageContent {
 
 /// The complete command-line definition of a program.
 #[derive(Debug, Clone, Copy)]
-pub struct CliProgramSpec<K: 'static> {
+pub struct CliProgramSpec<K: 'static = &'static str> {
     /// Name of the executable.
     pub name: &'static str,
     /// Description that follows the program name in a sentence, without a final period, such as `lists the
@@ -108,6 +108,62 @@ const SUBCOMMAND_POSITIONALS: &[PositionalArg] = &[
     },
 ];
 
+impl CliSubcommandSpec {
+    pub const fn of<T: CliOptions>(name: &'static str, about: &'static str) -> CliSubcommandSpec {
+        CliSubcommandSpec {
+            name,
+            about,
+            flags: T::FLAGS,
+            positionals: T::POSITIONALS,
+        }
+    }
+}
+
+impl CliProgramSpec {
+    /// Creates the definition of an administration command (man page section 8) whose command line is `T`. Use
+    /// struct update syntax to set the other fields.
+    pub const fn of<T: CliOptions>(name: &'static str, about: &'static str) -> CliProgramSpec {
+        CliProgramSpec::new(name, about).with_options::<T>()
+    }
+
+    const fn with_options<T: CliOptions>(self) -> CliProgramSpec {
+        CliProgramSpec {
+            flags: T::FLAGS,
+            positionals: T::POSITIONALS,
+            commands: T::COMMANDS,
+            ..self
+        }
+    }
+
+    /// Runs a short-lived program: initializes the process, parses the command line and calls `work`.
+    ///
+    /// Returns the exit code from `work`. If `work` fails, prints the error and returns 1.
+    pub fn main<T: CliOptions, E: Display>(&self, work: impl FnOnce(T) -> Result<i32, E>) -> i32 {
+        if let Err(e) = startup::init_process() {
+            return self.fatal(&format!("cannot open /dev/null: {e}"));
+        }
+        match self.parse(process_args()).map(work) {
+            Ok(Ok(exit)) | Err(exit) => exit,
+            Ok(Err(e)) => self.fatal(&e),
+        }
+    }
+
+    /// Parses `args`, which must not include the program name. Returns `Err` with the exit code after
+    /// printing the help, the version, the man page or a usage error.
+    pub fn parse<T: CliOptions>(&self, args: Vec<OsString>) -> Result<T, i32> {
+        let program = self.with_options::<T>();
+        T::read(&mut program.parse_args(args)?).map_err(|message| program.usage_error(&message))
+    }
+}
+
+/// Returns the arguments of the current program, without its name or that of its multi-call subcommand.
+pub fn process_args() -> Vec<OsString> {
+    match INVOCATION.get() {
+        Some(invocation) => invocation.args.clone(),
+        None => std::env::args_os().skip(1).collect(),
+    }
+}
+
 impl<K: Copy + PartialEq + 'static> CliProgramSpec<K> {
     /// Creates the command-line definition of an administration command (man page section 8) with no options.
     /// Use struct update syntax to set the other fields.
@@ -158,10 +214,7 @@ impl<K: Copy + PartialEq + 'static> CliProgramSpec<K> {
     ///
     /// Returns `Err` with the exit code after printing the help, the version, the man page or a usage error.
     pub fn parse_process_args(&self) -> Result<ParsedArgs<K>, i32> {
-        match INVOCATION.get() {
-            Some(invocation) => self.parse_args(invocation.args.clone()),
-            None => self.parse_args(std::env::args_os().skip(1).collect()),
-        }
+        self.parse_args(process_args())
     }
 
     /// Parses `args`, which must not include the program name. Returns `Err` with the exit code after
@@ -458,6 +511,8 @@ pub(super) fn with_key<K: Copy, T>(flag: &CliOption<K>, key: T) -> CliOption<T> 
         repeat: flag.repeat,
         help: flag.help,
         suggested_names: flag.suggested_names,
+        default: flag.default,
+        completion: flag.completion,
     }
 }
 

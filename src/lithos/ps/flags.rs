@@ -1,44 +1,22 @@
 //! Command-line options and manual page of `lithos_ps`.
 
-use common::cli::{CliOption, CliProgramSpec, ManPageContent};
+use common::cli::{CliProgramSpec, ManPageContent, flag, options};
 
-/// A command-line option of `lithos_ps`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum LithosPsFlag {
-    /// `--json`
-    Json,
-    /// `--monitor`
-    Monitor,
-    /// `--force-color`
-    Color,
-    /// `--no-color`
-    NoColor,
+options! {
+    pub struct PsOptions {
+        /// Print one line of JSON, with memory in bytes and times in clock ticks
+        json: bool = flag(&["--json"]),
+        /// Show a table of all instances, refreshed every second until interrupted
+        monitor: bool = flag(&["--monitor"]),
+        /// Use colour even if the output is not a terminal
+        force_color: bool = flag(&["--force-color"]),
+        /// Disable colour, like the NO_COLOR environment variable
+        no_color: bool = flag(&["--no-color"]),
+    }
 }
 
 /// The command-line definition and manual page of `lithos_ps`.
-pub const TOOL: CliProgramSpec<LithosPsFlag> = CliProgramSpec {
-    flags: &[
-        CliOption::new(
-            LithosPsFlag::Json,
-            &["--json"],
-            "Print one line of JSON, with memory in bytes and times in clock ticks",
-        ),
-        CliOption::new(
-            LithosPsFlag::Monitor,
-            &["--monitor"],
-            "Show a table of all instances, refreshed every second until interrupted",
-        ),
-        CliOption::new(
-            LithosPsFlag::Color,
-            &["--force-color"],
-            "Use colour even if the output is not a terminal",
-        ),
-        CliOption::new(
-            LithosPsFlag::NoColor,
-            &["--no-color"],
-            "Disable colour, like the NO_COLOR environment variable",
-        ),
-    ],
+pub const TOOL: CliProgramSpec = CliProgramSpec {
     manual: ManPageContent {
         section: 8,
         description: &[include_str!("manual.txt")],
@@ -52,5 +30,5 @@ pub const TOOL: CliProgramSpec<LithosPsFlag> = CliProgramSpec {
         )],
         see_also: &["lithos_tree(8)", "ps(1)"],
     },
-    ..CliProgramSpec::new("lithos_ps", "lists the running containers")
+    ..CliProgramSpec::of::<PsOptions>("lithos_ps", "lists the running containers")
 };

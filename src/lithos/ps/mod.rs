@@ -11,37 +11,26 @@ use std::io;
 use std::os::fd::AsFd;
 use std::path::Path;
 
-use common::cli::ParsedArgs;
 use common::cli::output::print_colored;
 use sys::tty;
 
-use self::flags::{LithosPsFlag, TOOL};
+use self::flags::{PsOptions, TOOL};
 use crate::running::{self, ProcessTableSnapshot};
 
 /// Runs `lithos_ps` and returns its exit code.
 pub fn main() -> i32 {
-    TOOL.run(run)
+    TOOL.main(run)
 }
 
-fn run(parsed: ParsedArgs<LithosPsFlag>) -> Result<i32, String> {
-    for (a, b, message) in [
-        (
-            LithosPsFlag::Json,
-            LithosPsFlag::Monitor,
-            "--json and --monitor cannot be used together",
-        ),
-        (
-            LithosPsFlag::Color,
-            LithosPsFlag::NoColor,
-            "--force-color and --no-color cannot be used together",
-        ),
-    ] {
-        if parsed.has(a) && parsed.has(b) {
-            return Ok(TOOL.usage_error(message));
-        }
+fn run(options: PsOptions) -> Result<i32, String> {
+    if options.json && options.monitor {
+        return Ok(TOOL.usage_error("--json and --monitor cannot be used together"));
+    }
+    if options.force_color && options.no_color {
+        return Ok(TOOL.usage_error("--force-color and --no-color cannot be used together"));
     }
     let terminal = tty::is_terminal(io::stdout().as_fd());
-    if parsed.has(LithosPsFlag::Monitor) {
+    if options.monitor {
         return if terminal {
             monitor::run(scan_processes)
         } else {
@@ -56,13 +45,13 @@ fn run(parsed: ParsedArgs<LithosPsFlag>) -> Result<i32, String> {
     let statuses: Vec<status::LithosSupervisorStatus> =
         trees.iter().map(status::LithosSupervisorStatus::load).collect();
     let trees: Vec<_> = trees.iter().zip(&statuses).collect();
-    let text = if parsed.has(LithosPsFlag::Json) {
+    let text = if options.json {
         json::render(&trees, snapshot.boot_time)
     } else {
         text::render(
             &trees,
             running::ticks_to_duration(snapshot.uptime),
-            use_color(&parsed, terminal),
+            use_color(&options, terminal),
         )
     };
     print_colored(&text)
@@ -71,9 +60,9 @@ fn run(parsed: ParsedArgs<LithosPsFlag>) -> Result<i32, String> {
 }
 
 /// Returns whether to colour the output. Honours `NO_COLOR` (see no-color.org).
-fn use_color(parsed: &ParsedArgs<LithosPsFlag>, terminal: bool) -> bool {
+fn use_color(options: &PsOptions, terminal: bool) -> bool {
     let no_color_env = std::env::var_os("NO_COLOR").is_some_and(|v| !v.is_empty());
-    parsed.has(LithosPsFlag::Color) || terminal && !no_color_env && !parsed.has(LithosPsFlag::NoColor)
+    options.force_color || terminal && !no_color_env && !options.no_color
 }
 
 fn scan_processes() -> Result<ProcessTableSnapshot, String> {

@@ -1,7 +1,7 @@
 //! Defines built-in commands and runs them.
 
 use common::cli::help_screen::HelpPage;
-use common::cli::{CliSubcommandSpec, PositionalArg};
+use common::cli::{CliOptions, CliSubcommandSpec, PositionalArg};
 use vagga_base::failure::VaggaError;
 use vagga_base::options::VaggaGlobalOptions;
 use vagga_project::config::VaggaProject;
@@ -25,7 +25,7 @@ const COMMANDS_WITH_COMPOSE_WARNINGS: [&str; 7] = [
 const CONTROL_COMMANDS: [&str; 9] = ["cp", "exec", "kill", "logs", "port", "ps", "stats", "stop", "top"];
 
 /// The function that implements a built-in command. It returns the exit code.
-#[derive(Debug, Clone, Copy)]
+#[derive(Clone, Copy)]
 pub enum BuiltinCommandHandler {
     /// A handler that requires a vagga project. Configuration errors are reported before command-line errors.
     Project(fn(&VaggaProject, &VaggaGlobalOptions, &ParsedVaggaArgs) -> Result<u8, VaggaError>),
@@ -33,10 +33,49 @@ pub enum BuiltinCommandHandler {
     Standalone(fn(&VaggaGlobalOptions, &ParsedVaggaArgs) -> Result<u8, VaggaError>),
     /// A handler that parses its own arguments, including `--help`.
     RawArgs(fn(&VaggaGlobalOptions, &[String]) -> Result<u8, VaggaError>),
+    Typed(&'static dyn AnyHandler),
+}
+
+/// The function that implements a built-in command with the options `T`. It returns the exit code.
+pub enum Handler<T> {
+    /// A handler that requires a vagga project. Configuration errors are reported before command-line errors.
+    Project(fn(&VaggaProject, &VaggaGlobalOptions, T) -> Result<u8, VaggaError>),
+    /// A handler that also works outside a vagga project.
+    Standalone(fn(&VaggaGlobalOptions, T) -> Result<u8, VaggaError>),
+}
+
+/// A [`Handler`] with any type of options.
+pub trait AnyHandler {
+    fn needs_project(&self) -> bool;
+    fn run(
+        &self,
+        command: &BuiltinCommand,
+        globals: &VaggaGlobalOptions,
+        parsed: ParsedVaggaArgs,
+    ) -> Result<u8, VaggaError>;
+}
+
+impl<T: CliOptions> AnyHandler for Handler<T> {
+    fn needs_project(&self) -> bool {
+        matches!(self, Handler::Project(_))
+    }
+
+    fn run(
+        &self,
+        command: &BuiltinCommand,
+        globals: &VaggaGlobalOptions,
+        mut parsed: ParsedVaggaArgs,
+    ) -> Result<u8, VaggaError> {
+        let options = T::read(&mut parsed).map_err(|message| command.usage_failure(&message));
+        match self {
+            Handler::Project(handler) => handler(&command.load_project(globals)?, globals, options?),
+            Handler::Standalone(handler) => handler(globals, options?),
+        }
+    }
 }
 
 /// The definition of a built-in command: its name, help, arguments and handler.
-#[derive(Debug, Clone, Copy)]
+#[derive(Clone, Copy)]
 pub struct BuiltinCommand {
     /// The command's name. A leading underscore selects the command even if the project has one of that name.
     pub name: &'static str,
@@ -63,6 +102,31 @@ pub struct BuiltinCommand {
 }
 
 impl BuiltinCommand {
+    /// Creates a built-in command whose options are those of its handler.
+    pub const fn of<T: CliOptions>(
+        name: &'static str,
+        about: &'static str,
+        handler: &'static Handler<T>,
+    ) -> BuiltinCommand {
+        BuiltinCommand::new(name, about, BuiltinCommandHandler::Typed(handler))
+            .flags(T::FLAGS)
+            .positionals(T::POSITIONALS)
+    }
+
+    fn load_project(&self, globals: &VaggaGlobalOptions) -> Result<VaggaProject, VaggaError> {
+        let project = if CONTROL_COMMANDS.contains(&self.name) {
+            project::load_to_control(globals)?
+        } else if self.name == commands::down::COMMAND.name {
+            commands::down::load_project(globals)?
+        } else {
+            project::load_checked(globals)?
+        };
+        if globals.application.is_none() && COMMANDS_WITH_COMPOSE_WARNINGS.contains(&self.name) {
+            project.log_compose_warnings();
+        }
+        Ok(project)
+    }
+
     /// Creates a built-in command without options or positional arguments.
     pub const fn new(
         name: &'static str,
@@ -164,17 +228,16 @@ impl BuiltinCommand {
                 Err(usage_error(text))
             }
             (BuiltinCommandHandler::Project(handler), VaggaCliParseResult::Success(parsed)) => {
-                let project = if CONTROL_COMMANDS.contains(&self.name) {
-                    project::load_to_control(globals)?
-                } else if self.name == commands::down::COMMAND.name {
-                    commands::down::load_project(globals)?
-                } else {
-                    project::load_checked(globals)?
-                };
-                if globals.application.is_none() && COMMANDS_WITH_COMPOSE_WARNINGS.contains(&self.name) {
-                    project.log_compose_warnings();
+                handler(&self.load_project(globals)?, globals, &parsed)
+            }
+            (BuiltinCommandHandler::Typed(handler), VaggaCliParseResult::Success(parsed)) => {
+                handler.run(self, globals, parsed)
+            }
+            (BuiltinCommandHandler::Typed(handler), VaggaCliParseResult::UsageError(text)) => {
+                if handler.needs_project() {
+                    project::load_to_describe(globals)?;
                 }
-                handler(&project, globals, &parsed)
+                Err(usage_error(text))
             }
             (BuiltinCommandHandler::Project(_), VaggaCliParseResult::UsageError(text)) => {
                 project::load_to_describe(globals).and(Err(usage_error(text)))

@@ -10,8 +10,7 @@ use super::manual::MANUAL;
 
 /// Identifies a command-line option by its first name. Only [`flag`] creates these IDs, so code can look up
 /// only options that exist.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct VaggaCliOptionId(&'static str);
+pub type VaggaCliOptionId = &'static str;
 
 /// Completes the name of any container.
 pub const CONTAINERS: ShellCompletionKind = ShellCompletionKind::Dynamic("container");
@@ -29,7 +28,7 @@ pub type VaggaCliOptionSpec = common::cli::CliOption<VaggaCliOptionId>;
 
 /// Creates an option that takes no value.
 pub const fn flag(names: &'static [&'static str], help: &'static str) -> VaggaCliOptionSpec {
-    VaggaCliOptionSpec::new(VaggaCliOptionId(names[0]), names, help)
+    VaggaCliOptionSpec::new(names[0], names, help)
 }
 
 /// Creates an option of Docker Compose that does not change the outcome of its command.

@@ -54,7 +54,7 @@ pub fn everyday() -> String {
     .concat()
 }
 
-pub fn all(overview: &CliProgramSpec<()>) -> String {
+pub fn all(overview: &CliProgramSpec) -> String {
     let rows = || {
         overview
             .commands

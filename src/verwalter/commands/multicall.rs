@@ -283,7 +283,7 @@ const NODES_ARGUMENTS: &[PositionalArg] = &[
 ];
 
 /// Returns a command line definition that combines the daemon's options with all subcommands.
-fn overview() -> CliProgramSpec<()> {
+fn overview() -> CliProgramSpec {
     let ctl = ctl::flags::TOOL.untyped();
     let daemon = daemon::flags::TOOL.untyped();
     let mut commands = ctl.commands.to_vec();
@@ -315,7 +315,7 @@ fn man_page() -> String {
 
 /// Returns the position of the subcommand in `args`. Option values are skipped. For example, `--hostname
 /// status` contains no subcommand, because `status` is the value of `--hostname`.
-fn command_index(overview: &CliProgramSpec<()>, args: &[OsString]) -> Option<usize> {
+fn command_index(overview: &CliProgramSpec, args: &[OsString]) -> Option<usize> {
     first_word_index(overview, args).filter(|index| {
         overview
             .commands
@@ -325,7 +325,7 @@ fn command_index(overview: &CliProgramSpec<()>, args: &[OsString]) -> Option<usi
 }
 
 /// Returns the position of the first argument that is neither an option nor an option's value.
-fn first_word_index(overview: &CliProgramSpec<()>, args: &[OsString]) -> Option<usize> {
+fn first_word_index(overview: &CliProgramSpec, args: &[OsString]) -> Option<usize> {
     let command_flags = overview.commands.iter().flat_map(|command| command.flags);
     let flags: Vec<_> = overview.flags.iter().chain(command_flags).collect();
     let mut words = args.iter().enumerate();
@@ -337,7 +337,7 @@ fn first_word_index(overview: &CliProgramSpec<()>, args: &[OsString]) -> Option<
         // the next argument as a value only if it is not another option.
         let has_value = args.get(index + 1).is_some_and(|next| !is_option(next));
         let takes_value =
-            |flag: &&CliOption<()>| matches!(flag.value, OptionValueKind::One(_)) && is_flag(flag, word);
+            |flag: &&CliOption| matches!(flag.value, OptionValueKind::One(_)) && is_flag(flag, word);
         if has_value && flags.iter().any(takes_value) {
             words.next();
         }
@@ -346,7 +346,7 @@ fn first_word_index(overview: &CliProgramSpec<()>, args: &[OsString]) -> Option<
 }
 
 /// Runs the subcommand that is the first of `args`.
-fn run_command(overview: &CliProgramSpec<()>, args: &[OsString]) -> i32 {
+fn run_command(overview: &CliProgramSpec, args: &[OsString]) -> i32 {
     let run_ctl = || run_as(ctl::flags::TOOL.name, NAME, args, workstation::remote_ctl::main);
     let Some((name, rest)) = args.split_first() else {
         return run_ctl();
@@ -360,7 +360,7 @@ fn run_command(overview: &CliProgramSpec<()>, args: &[OsString]) -> i32 {
         // prints its own help afterwards.
         let ctl = CliProgramSpec {
             name: NAME,
-            manual: CliProgramSpec::<()>::new("", "").manual,
+            manual: CliProgramSpec::<&str>::new("", "").manual,
             ..ctl::flags::TOOL
         };
         let _ = ctl.parse_args(vec![name.clone(), "--help".into()]);

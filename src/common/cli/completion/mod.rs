@@ -28,10 +28,7 @@ impl<K: Copy + PartialEq> CliProgramSpec<K> {
             .value_completions
             .iter()
             .find(|(value_name, _)| *value_name == name);
-        Some((
-            name,
-            entry.map_or(ShellCompletionKind::Nothing, |(_, completion)| *completion),
-        ))
+        Some((name, entry.map_or(flag.completion, |(_, completion)| *completion)))
     }
 }
 

@@ -13,7 +13,7 @@ use vagga_base::options::VaggaGlobalOptions;
 use vagga_project::config::VaggaProject;
 use vagga_project::storage::ProjectStorage;
 
-use super::builtin::{BuiltinCommand, BuiltinCommandHandler};
+use super::builtin::{BuiltinCommand, BuiltinCommandHandler, Handler};
 use super::parser::ParsedVaggaArgs;
 use super::table::{VaggaCliOptionSpec, flag};
 use super::{names, output};

@@ -1,44 +1,50 @@
 //! The `vagga version_hash` command, which prints a container's version hash.
 
+use common::cli::{flag, options};
 use vagga_base::ids;
 use vagga_project::images::version::{self, VersionHashPrintOptions};
 
 use super::{
-    BuiltinCommand, BuiltinCommandHandler, CONTAINER, ParsedVaggaArgs, ProjectStorage, VaggaCliOptionSpec,
-    VaggaError, VaggaGlobalOptions, VaggaProject, flag, names,
+    BuiltinCommand, CONTAINER, Handler, ProjectStorage, VaggaError, VaggaGlobalOptions, VaggaProject, names,
 };
 
-const SHORT: VaggaCliOptionSpec = flag(
-    &["-s", "--short"],
-    "Print only the 8 digits used in the image name",
-);
-const DEBUG: VaggaCliOptionSpec = flag(&["--debug-versioning"], "Also print the inputs of the hash");
-const DUMP: VaggaCliOptionSpec = flag(
-    &["--dump-version-data"],
-    "Print the hashed bytes instead of the hash (may be binary)",
-);
+options! {
+    struct Options {
+        /// Print only the 8 digits used in the image name
+        short: bool = flag(&["-s", "--short"]),
+        /// Also print the inputs of the hash
+        debug: bool = flag(&["--debug-versioning"]),
+        /// Print the hashed bytes instead of the hash (may be binary)
+        dump: bool = flag(&["--dump-version-data"]),
+        container: String = CONTAINER,
+    }
+}
 
-pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
+pub const COMMAND: BuiltinCommand = BuiltinCommand::of(
     "version_hash",
     "Print a container's version hash; exits with code 29 if that requires a build",
-    BuiltinCommandHandler::Project(run),
+    &Handler::Project(run),
 )
-.examples(&["vagga version_hash --short app"])
-.flags(&[SHORT, DEBUG, DUMP])
-.positionals(&[CONTAINER]);
+.examples(&["vagga version_hash --short app"]);
 
-fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
-    let container = parsed.positional(0);
-    names::check_container(&project.config, container)?;
+fn run(project: &VaggaProject, _: &VaggaGlobalOptions, options: Options) -> Result<u8, VaggaError> {
+    let Options {
+        short,
+        debug,
+        dump,
+        container,
+    } = options;
+    names::check_container(&project.config, &container)?;
     let storage = ProjectStorage::open(project)?;
-    let options = VersionHashPrintOptions {
-        short: parsed.has(SHORT.key),
-        debug: parsed.has(DEBUG.key),
-        dump: parsed.has(DUMP.key),
-    };
-    let ids = match project.config.containers.get(container) {
+    let ids = match project.config.containers.get(&container) {
         Some(config) => ids::maps_for(&config.uids, &config.gids)?,
         None => ids::maximal_maps()?,
     };
-    version::print(project, &storage, &ids, container, options)
+    version::print(
+        project,
+        &storage,
+        &ids,
+        &container,
+        VersionHashPrintOptions { short, debug, dump },
+    )
 }
