@@ -22,7 +22,7 @@ mod tool;
 pub mod units;
 
 pub use crate::__options as options;
-pub use options::{CliOptions, CliValue, Expected, ToArgs, number_in};
+pub use options::{CliOptions, CliValue, Expected, GivenOptions, ToArgs, number_in};
 pub use parser::{CliParseResult, CommandLineGrammar, ParsedArgs};
 pub use table::{
     CliOption, OptionValueKind, PositionalArg, PositionalArgArity, ShellCompletionKind, flag, option,

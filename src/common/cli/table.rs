@@ -35,6 +35,8 @@ pub struct CliOption<K = &'static str> {
     pub default: Option<&'static str>,
     /// The source of shell completions for the value.
     pub completion: ShellCompletionKind,
+    /// Marks the options that only some modes of a command accept. See [`super::GivenOptions`].
+    pub tags: &'static [&'static str],
 }
 
 /// Declares an option that takes no value.
@@ -79,6 +81,7 @@ impl<K: Copy> CliOption<K> {
             help,
             suggested_names: names.len(),
             default: None,
+            tags: &[],
             completion: ShellCompletionKind::Nothing,
         }
     }
@@ -95,6 +98,10 @@ impl<K: Copy> CliOption<K> {
 
     pub const fn complete(self, completion: ShellCompletionKind) -> CliOption<K> {
         CliOption { completion, ..self }
+    }
+
+    pub const fn tags(self, tags: &'static [&'static str]) -> CliOption<K> {
+        CliOption { tags, ..self }
     }
 
     /// Makes the option take all arguments up to the next option.

@@ -512,6 +512,7 @@ pub(super) fn with_key<K: Copy, T>(flag: &CliOption<K>, key: T) -> CliOption<T> 
         help: flag.help,
         suggested_names: flag.suggested_names,
         default: flag.default,
+        tags: flag.tags,
         completion: flag.completion,
     }
 }

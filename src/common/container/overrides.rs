@@ -4,11 +4,43 @@ use std::path::PathBuf;
 
 use serde_derive::{Deserialize, Serialize};
 
-use crate::cli::CliOption;
+use crate::cli::{CliOption, option, options};
 
 /// The environment variable that passes [`ServiceSettingOverrides`] as JSON between the programs of a node. Every
 /// local user could read them in an argument.
 pub const OVERRIDES_VARIABLE: &str = "LITHOS_OVERRIDES";
+
+pub const USER: CliOption =
+    option(&["-u", "--user"], "USER[:GROUP]").help("Run as this user instead of the service's user");
+pub const ENV: CliOption = option(&["-e", "--env"], "NAME=VALUE")
+    .help("Add to the service's environment variables; NAME alone passes on your value");
+pub const WORK_DIR: CliOption = option(&["-w", "--workdir"], "DIR")
+    .help("Run in this directory instead of the service's working directory");
+
+options! {
+    #![to_args]
+
+    pub struct OverrideOptions {
+        user: Option<String> = USER,
+        environ: Vec<String> = ENV,
+        work_dir: Option<PathBuf> = WORK_DIR,
+    }
+}
+
+impl OverrideOptions {
+    /// A variable without `=` gets its value from this process's environment.
+    pub fn resolve(&self) -> ServiceSettingOverrides {
+        let variable = |text: &String| match text.split_once('=') {
+            Some((name, value)) => Some((name.into(), value.into())),
+            None => std::env::var(text).ok().map(|value| (text.clone(), value)),
+        };
+        ServiceSettingOverrides {
+            user: self.user.clone(),
+            work_dir: self.work_dir.clone(),
+            environ: self.environ.iter().filter_map(variable).collect(),
+        }
+    }
+}
 
 pub const fn user_option<K: Copy>(key: K) -> CliOption<K> {
     CliOption::new(

@@ -72,6 +72,28 @@ impl CliOptions for () {
     }
 }
 
+/// A field that records which options the command line has, for a command that accepts some only in one mode.
+#[derive(Debug, Clone)]
+pub struct GivenOptions(Vec<&'static str>);
+
+impl GivenOptions {
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Returns the first option of `T` that has `tag` and was given.
+    pub fn find<T: CliOptions>(&self, tag: &str) -> Option<&'static CliOption> {
+        let mut options = T::FLAGS.iter();
+        options.find(|option| option.tags.contains(&tag) && self.0.contains(&option.key))
+    }
+}
+
+impl CliOptions for GivenOptions {
+    fn read(parsed: &mut ParsedArgs) -> Result<GivenOptions, String> {
+        Ok(GivenOptions(parsed.options.iter().map(|(key, _)| *key).collect()))
+    }
+}
+
 /// Options that can be passed on to another program.
 pub trait ToArgs {
     #[doc(hidden)]
