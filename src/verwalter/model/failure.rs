@@ -106,6 +106,11 @@ pub fn print_text(text: &str) -> CommandResult {
     Ok(print(text).map_err(stdout_error)?)
 }
 
+/// Prints `value` as indented JSON with sorted keys.
+pub fn print_json(value: &impl serde::Serialize) -> CommandResult {
+    print_text(&format!("{:#}\n", serde_json::json!(value)))
+}
+
 /// Parses the command line, runs `command`, prints its failure and returns the exit code.
 pub fn run_command<K: Copy + PartialEq>(
     program: &CliProgramSpec<K>,

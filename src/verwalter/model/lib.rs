@@ -2,6 +2,7 @@
 //!
 //! Most of these types are stored or sent to other versions, so their serialized names must not change.
 
+pub mod api;
 pub mod application;
 pub mod audit;
 pub mod distribution;

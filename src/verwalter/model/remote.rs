@@ -1,15 +1,19 @@
 //! Address parsing and connection defaults for command line tools that connect to a verwalter daemon.
 
-use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
-use cluster::api_client::DaemonApiError;
+use cluster::api_client::{DaemonApiError, DaemonResponseResult, parse_json_response};
+use serde::de::DeserializeOwned;
+use serde_json::Value;
 use sys::hostnames;
 
 /// The default port of the verwalter daemon.
 pub const DEFAULT_PORT: u16 = 8379;
 /// The default port of the image distribution process.
 pub const DEFAULT_DEPLOY_PORT: u16 = DEFAULT_PORT + 1;
+/// The address of the daemon on this node.
+pub const LOCAL_DAEMON: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), DEFAULT_PORT);
 /// The request timeout, which is long enough for a scheduler run to complete.
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -54,6 +58,17 @@ pub fn explain_unreachable_node(error: DaemonApiError) -> String {
         DaemonApiError::ConnectionRefused(_) => format!("{message}. {ENCRYPTED_CLUSTER_HINT}"),
         _ => message,
     }
+}
+
+/// Converts the body of a response to its type.
+pub fn decode<T: DeserializeOwned>(body: Value) -> Result<T, String> {
+    serde_json::from_value(body)
+        .map_err(|e| format!("unexpected response: {e}; use the same verwalter version as the nodes"))
+}
+
+/// Decodes the response of a deployment port.
+pub fn decode_response<T: DeserializeOwned>(response: DaemonResponseResult) -> Result<T, String> {
+    decode(parse_json_response(response.map_err(explain_unreachable_node)?)?)
 }
 
 /// Returns the message for a failed request, with a hint if the connection failed.

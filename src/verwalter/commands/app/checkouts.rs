@@ -4,11 +4,10 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::path::PathBuf;
 
-use cluster::api_client::parse_json_response;
 use cluster::http::HttpMethod;
 use common::lithos_config::checkout::{ConflictQuery, ConflictsByVolume, FileTree};
 use verwalter_model::distribution::auth::signed_request;
-use verwalter_model::remote::explain_unreachable_node;
+use verwalter_model::remote::decode_response;
 use verwalter_model::schedule::diff::sanitize_for_terminal;
 
 use super::target::{ApplicationClusterView, ApplicationTarget};
@@ -51,15 +50,11 @@ pub fn find_conflicts(target: &ApplicationTarget) -> Result<ConflictsByVolume, S
             // A request for the report of an unreachable node may still be in flight.
             let response = loop {
                 match client.receive()? {
-                    (id, response) if id == sent => break response.map_err(explain_unreachable_node)?,
+                    (id, response) if id == sent => break response,
                     _ => {}
                 }
             };
-            let found: Vec<PathBuf> =
-                serde_json::from_value(parse_json_response(response)?).map_err(|e| {
-                    format!("{node}: unexpected response: {e}; use the same verwalter version as the nodes")
-                })?;
-            for file in found {
+            for file in decode_response::<Vec<PathBuf>>(response)? {
                 conflicts.entry(volume.clone()).or_default().insert(file);
             }
             let Some((next, later)) = next.zip(later) else {

@@ -13,7 +13,7 @@ use sys::time::MonotonicTime;
 use verwalter_model::distribution::manifest::ReleaseManifest;
 use verwalter_model::distribution::messages::{ApplicationReleaseHistory, DeployPreflightResponse};
 use verwalter_model::distribution::release::AUTHOR_VARIABLE;
-use verwalter_model::remote::explain_unreachable_node;
+use verwalter_model::remote::{decode_response, explain_unreachable_node};
 use verwalter_model::secrets_key;
 
 use super::target::{ApplicationClusterView, ApplicationTarget};
@@ -197,7 +197,7 @@ fn fetch_first<T: serde::de::DeserializeOwned>(
     let mut errors = BTreeSet::new();
     while !pending.is_empty() {
         let (id, response) = client.receive()?;
-        let Some(node @ (address, host)) = pending.remove(&id) else {
+        let Some(node @ (address, _)) = pending.remove(&id) else {
             continue;
         };
         match response {
@@ -206,11 +206,7 @@ fn fetch_first<T: serde::de::DeserializeOwned>(
                 std::thread::sleep(RETRY_INTERVAL);
                 pending.insert(client.send(request(*address)), node);
             }
-            Ok(response) if matches!(response.status, 200 | 409) => {
-                return serde_json::from_value(parse_json_response(response)?).map_err(|e| {
-                    format!("{host}: unexpected response: {e}; use the same verwalter version as the nodes")
-                });
-            }
+            Ok(response) if matches!(response.status, 200 | 409) => return decode_response(Ok(response)),
             Ok(response) => errors.extend(parse_json_response(response).err()),
         }
     }

@@ -9,11 +9,12 @@ use cluster::api_client::DaemonApiClient;
 use cluster::http::OutgoingHttpRequest;
 use common::application::process::ReleaseProcessKind;
 use sys::time::MonotonicTime;
+use verwalter_model::remote::decode_response;
 use verwalter_model::distribution::application_report::{ApplicationReport, WRITTEN_FILES_HEADER};
 use verwalter_model::distribution::version;
 
 use crate::deploy::read_key;
-use crate::deploy::report::{REPORT_TIMEOUT, SLOW_NODE_TIMEOUT, decode_report, report_request};
+use crate::deploy::report::{REPORT_TIMEOUT, SLOW_NODE_TIMEOUT, report_request};
 use crate::transport::ClusterConnection;
 
 /// The application that a command addresses, and the means to reach it.
@@ -104,7 +105,7 @@ impl ApplicationTarget {
             let Some((address, host)) = pending.remove(&id) else {
                 continue;
             };
-            match decode_report(address, response) {
+            match decode_response::<ApplicationReport>(response) {
                 Ok(report) => {
                     let others = report
                         .nodes

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use cluster::api_client::{DaemonApiClient, DaemonResponseResult, parse_json_response};
+use cluster::api_client::DaemonApiClient;
 use common::application::activity::{ApplicationActivity, InstanceActivity, table};
 use common::cli::refresh::print_or_refresh;
 use serde::de::DeserializeOwned;
@@ -11,7 +11,7 @@ use sys::time::UnixTime;
 use verwalter_model::application::pages::PageReport;
 use verwalter_model::application::status::UNMEASURED_WITH_OWN_PROXY;
 use verwalter_model::failure::CommandResult;
-use verwalter_model::remote::explain_unreachable_node;
+use verwalter_model::remote::decode_response;
 use verwalter_model::schedule::diff::sanitize_for_terminal;
 
 use super::target::{ApplicationClusterView, ApplicationTarget};
@@ -101,16 +101,11 @@ fn fetch<T: DeserializeOwned>(
     let mut responses = BTreeMap::new();
     while !pending.is_empty() {
         let (id, response) = client.receive()?;
-        responses.extend(pending.remove(&id).map(|node| (node, decode(response))));
+        responses.extend(pending.remove(&id).map(|node| (node, decode_response(response))));
     }
     Ok(Vec::from_iter(responses))
 }
 
-fn decode<T: DeserializeOwned>(response: DaemonResponseResult) -> Result<T, String> {
-    let response = response.map_err(explain_unreachable_node)?;
-    serde_json::from_value(parse_json_response(response)?)
-        .map_err(|e| format!("unexpected response: {e}; use the same verwalter version as the nodes"))
-}
 
 fn combine(
     view: &ApplicationClusterView,

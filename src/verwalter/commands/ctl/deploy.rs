@@ -10,6 +10,7 @@ use common::cli::columns::table;
 use common::config::number;
 use serde_derive::Deserialize;
 use serde_json::{Map, Value};
+use verwalter_model::api::{DeployedImage, DeployedImages};
 use verwalter_model::distribution::ipc::ImageRetentionReason;
 use verwalter_model::distribution::manifest::{CONFIGURATION, application_of, is_application_name};
 use verwalter_model::distribution::release::Release;
@@ -17,7 +18,7 @@ use verwalter_model::failure::{CommandFailure, CommandResult};
 use verwalter_model::schedule::diff::sanitize_for_terminal;
 use verwalter_model::ssh::rehearsal::RehearsalExceptions;
 
-use super::VerwalterClient;
+use super::{VerwalterClient, print_value};
 use super::flags::VerwalterCtlOption;
 use crate::app::rehearsal;
 use crate::app::target::ApplicationTarget;
@@ -266,39 +267,25 @@ fn set_variable(mut variables: &mut Map<String, Value>, text: &str) -> Option<()
     Some(())
 }
 
-/// Fetches the deployed images and each node's transfer progress, optionally for one application only.
-pub fn images(client: &mut VerwalterClient, application: Option<&str>) -> Result<Value, String> {
-    let mut images = client.get("/v1/images")?;
-    if let Some((images, application)) = images.as_object_mut().zip(application) {
-        images.retain(|name, _| application_of(name) == Some(application));
-    }
-    Ok(images)
+/// Lists the deployed images and each node's transfer progress, optionally for one application only.
+pub fn print_images(client: &mut VerwalterClient, application: Option<&str>, is_json: bool) -> CommandResult {
+    let mut images: DeployedImages = client.fetch()?;
+    images.retain(|name, _| application.is_none() || application_of(name) == application);
+    print_value(is_json, &images, &images_text(&images))
 }
 
 /// Formats a table of the images that at least one node has fully or partly received.
-pub fn images_text(images: &Value) -> String {
-    let text = |value: &Value| value.as_str().map(sanitize_for_terminal).unwrap_or_default();
-    let part = |(node, part): (&String, &Value)| match part.as_f64().unwrap_or_default() {
-        1.0.. => sanitize_for_terminal(node),
-        part => format!("{} ({} %)", sanitize_for_terminal(node), (part * 100.0) as u64),
+fn images_text(images: &DeployedImages) -> String {
+    let part = |(node, part): (&String, &f64)| match part {
+        1.0.. => node.clone(),
+        part => format!("{node} ({} %)", (part * 100.0) as u64),
     };
     let mut lines = Vec::new();
-    for (name, image) in images.as_object().into_iter().flatten() {
-        let nodes: Vec<String> = image["machines"]
-            .as_object()
-            .into_iter()
-            .flatten()
-            .map(part)
-            .collect();
+    for (name, DeployedImage { nodes, details }) in images {
+        let nodes = Vec::from_iter(nodes.iter().flatten().map(part)).join(", ");
+        let retention = details.retention.map_or("", ImageRetentionReason::label);
         if !nodes.is_empty() {
-            lines.push([
-                sanitize_for_terminal(name),
-                text(&image["version"]),
-                text(&image["by"]),
-                nodes.join(", "),
-                serde_json::from_value::<ImageRetentionReason>(image["kept"].clone())
-                    .map_or_else(|_| text(&image["kept"]), |reason| reason.label().into()),
-            ]);
+            lines.push([name, &details.version, &details.by, &nodes, retention].map(sanitize_for_terminal));
         }
     }
     lines.sort_by_key(|[name, version, ..]| (application_of(name).map(String::from), version.clone()));
@@ -339,11 +326,11 @@ mod tests {
             "shop.1": {"machines": {"beta": 0.6, "alpha": 1.0}, "version": "v1", "by": "ci", "kept": "it ran well"},
             "shop.2": {"machines": {}},
         });
-        let text = images_text(&images);
+        let text = images_text(&serde_json::from_value(images).unwrap());
         assert_eq!(
             text.lines().skip(1).collect::<Vec<_>>(),
             ["shop.1  v1       ci           alpha, beta (60 %)  last known good"]
         );
-        assert!(images_text(&json!({})).starts_with("No deployed images"));
+        assert!(images_text(&DeployedImages::new()).starts_with("No deployed images"));
     }
 }

@@ -2,10 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use cluster::api_client::parse_json_response;
 use common::cli::columns::table;
-use serde_json::Value;
+use serde_derive::Serialize;
 use sys::calendar::UtcDateTime;
+use sys::time::UnixTime;
+use verwalter_model::api::ClusterNode;
+use verwalter_model::audit::AuditRecord;
+use verwalter_model::events::ClusterEvent;
 use verwalter_model::failure::{CommandResult, check_exit_code};
 use verwalter_model::schedule::diff::sanitize_for_terminal;
 
@@ -14,87 +17,69 @@ use super::{VerwalterClient, print_value};
 /// Number of recent cluster events that are printed with the details of a role.
 const RECENT_EVENT_COUNT: usize = 5;
 
-/// Prints all events, or only the events that contain `word`.
+#[derive(Serialize)]
+struct NodeAuditRecord {
+    node: String,
+    #[serde(flatten)]
+    record: AuditRecord,
+}
+
+impl NodeAuditRecord {
+    fn row(&self) -> [String; 6] {
+        let NodeAuditRecord { node, record } = self;
+        let time = format_time(record.time);
+        [&time, &record.user, &record.source, node, &record.action, &record.result].map(|text| sanitize_for_terminal(text))
+    }
+}
+
+/// Returns all events, or only the events that contain `word`.
+fn fetch(client: &mut VerwalterClient, word: Option<&str>) -> Result<Vec<ClusterEvent>, String> {
+    let mut events: Vec<ClusterEvent> = client.fetch()?;
+    events.retain(|event| word.is_none_or(|word| has_word(&event.text, word)));
+    Ok(events)
+}
+
 pub fn print(client: &mut VerwalterClient, word: Option<&str>, is_json: bool) -> CommandResult {
-    let all = client.get("/v1/events")?;
-    let is_match =
-        |event: &&Value| word.is_none_or(|word| has_word(event["text"].as_str().unwrap_or_default(), word));
-    let events: Value = all
-        .as_array()
-        .into_iter()
-        .flatten()
-        .filter(is_match)
-        .cloned()
-        .collect();
-    print_value(is_json, &events, format_events)
+    let events = fetch(client, word)?;
+    print_value(is_json, &events, &format_events(&events))
 }
 
 /// Prints the merged audit history, or only its records that contain `word`. Returns 1 if a node's part is missing.
 pub fn print_audit(client: &mut VerwalterClient, word: Option<&str>, is_json: bool) -> CommandResult {
-    const FIELDS: [&str; 5] = ["user", "source", "node", "action", "result"];
     // The nodes do not come from the leader, so that the history is also available during an outage.
-    let (status, peers) = (client.get("/v1/status")?, client.get("/v1/peers")?);
-    let nodes = peers.as_array().into_iter().flatten().chain([&status]);
-    let names = BTreeSet::from_iter(nodes.filter_map(|node| node["hostname"].as_str()));
-    let paths = names.iter().map(|name| format!("/v1/node/{name}/v1/audit"));
-    let calls = paths
-        .map(|path| client.remote.signed_get_request(client.address, &path))
-        .collect();
+    let mut names = BTreeSet::from([client.status()?.hostname]);
+    names.extend(client.fetch::<Vec<ClusterNode>>()?.into_iter().map(|peer| peer.hostname));
+    let address = client.address;
+    let requests = names.into_iter().map(|name| (address, format!("/v1/node/{name}/v1/audit"), name));
     let (mut records, mut code) = (Vec::new(), 0);
-    for (name, response) in names.into_iter().zip(client.remote.send_all(calls)) {
-        match response.map_err(|e| e.to_string()).and_then(parse_json_response) {
-            Ok(list) => {
-                for mut record in list
-                    .as_array()
-                    .into_iter()
-                    .flatten()
-                    .filter(|r| r.is_object())
-                    .cloned()
-                {
-                    record["node"] = name.into();
-                    records.push(record);
-                }
-            }
+    for (node, response) in client.get_each::<Vec<AuditRecord>>(requests) {
+        match response {
+            Ok(list) => records.extend(list.into_iter().map(|record| NodeAuditRecord { node: node.clone(), record })),
             Err(reason) => {
-                common::report!("cannot read the audit history of {name}: {reason}");
+                common::report!("cannot read the audit history of {node}: {reason}");
                 code = 1;
             }
         }
     }
-    let fields = |record: &Value| {
-        FIELDS.map(|field| sanitize_for_terminal(record[field].as_str().unwrap_or_default()))
-    };
-    records.retain(|record| word.is_none_or(|word| has_word(&fields(record).join(" "), word)));
-    records.sort_by_key(|record| record["time"].as_u64());
+    records.retain(|entry| word.is_none_or(|word| has_word(&entry.row()[1..].join(" "), word)));
+    records.sort_by_key(|entry| entry.record.time);
     let mut rows = vec![["TIME", "USER", "SOURCE", "NODE", "ACTION", "RESULT"].map(String::from)];
-    for record in &records {
-        let [user, source, node, action, result] = fields(record);
-        rows.push([time_of(record).to_string(), user, source, node, action, result]);
-    }
-    print_value(is_json, &records.into(), |_| table(&rows))?;
+    rows.extend(records.iter().map(NodeAuditRecord::row));
+    print_value(is_json, &records, &table(&rows))?;
     check_exit_code(code)
 }
 
-fn time_of(event: &Value) -> UtcDateTime {
-    UtcDateTime::from_seconds(event["time"].as_i64().unwrap_or_default() / 1000)
+fn format_time(time: UnixTime) -> String {
+    UtcDateTime::from_seconds(time.as_secs() as i64).to_string()
 }
 
 /// Formats the latest cluster events that mention `role`. These events explain why the role runs on its
 /// current nodes. Returns an empty string if the client is not allowed to read events.
 pub fn recent_for_role(client: &mut VerwalterClient, role: &str) -> String {
-    let all = client.get("/v1/events").unwrap_or_default();
-    let is_match = |event: &&Value| has_word(event["text"].as_str().unwrap_or_default(), role);
-    let events: Vec<&Value> = all.as_array().into_iter().flatten().filter(is_match).collect();
-    let last = events
-        .get(events.len().saturating_sub(RECENT_EVENT_COUNT)..)
-        .unwrap_or_default();
-    if last.is_empty() {
-        String::new()
-    } else {
-        format!(
-            "Recent events:\n{}",
-            format_events(&last.iter().copied().cloned().collect())
-        )
+    let events = fetch(client, Some(role)).unwrap_or_default();
+    match &events[events.len().saturating_sub(RECENT_EVENT_COUNT)..] {
+        [] => String::new(),
+        recent => format!("Recent events:\n{}", format_events(recent)),
     }
 }
 
@@ -108,26 +93,18 @@ fn has_word(text: &str, word: &str) -> bool {
     })
 }
 
-fn format_events(events: &Value) -> String {
-    let line = |event: &Value| {
-        format!(
-            "{}  {}\n",
-            time_of(event),
-            sanitize_for_terminal(event["text"].as_str().unwrap_or_default())
-        )
-    };
-    events.as_array().into_iter().flatten().map(line).collect()
+fn format_events(events: &[ClusterEvent]) -> String {
+    let line = |event: &ClusterEvent| format!("{}  {}\n", format_time(event.time), sanitize_for_terminal(&event.text));
+    events.iter().map(line).collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     #[test]
     fn formats_events_and_matches_whole_words() {
-        let event = json!([{"time": 5000, "text": "shop: v2 on \u{1b}beta"}]);
+        let event = [ClusterEvent { time: UnixTime::from_secs(5), text: "shop: v2 on \u{1b}beta".into() }];
         assert_eq!(format_events(&event), "1970-01-01T00:00:05Z  shop: v2 on ?beta\n");
         for (word, expected) in [
             ("shop", true),

@@ -3,12 +3,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde_json::{Value, json};
-use verwalter_model::failure::{CommandFailure, CommandResult};
+use verwalter_model::failure::CommandResult;
 use verwalter_model::schedule::diff::sanitize_for_terminal;
 
-use super::flags::EXIT_PROBLEMS_FOUND;
-use super::{VerwalterClient, print_value};
+use super::{VerwalterClient, check_no_problems, print_value};
+
+/// The digest of each file, by its path.
+type FileDigests = BTreeMap<String, String>;
 
 /// Prints how the configuration files of each node differ from the leader's.
 pub fn compare(client: &mut VerwalterClient, is_json: bool) -> CommandResult {
@@ -30,17 +31,12 @@ pub fn compare(client: &mut VerwalterClient, is_json: bool) -> CommandResult {
     } else {
         lines.collect::<String>()
     };
-    print_value(is_json, &json!(differing), |_| text.clone())?;
-    if differing.is_empty() {
-        Ok(())
-    } else {
-        Err(CommandFailure::reported(EXIT_PROBLEMS_FOUND))
-    }
+    print_value(is_json, &differing, &text)?;
+    check_no_problems(differing.is_empty())
 }
 
-fn differences(expected: &Value, actual: &Value) -> Vec<String> {
-    let both = [expected, actual].into_iter().filter_map(Value::as_object);
-    let paths: BTreeSet<&String> = both.flat_map(|files| files.keys()).collect();
+fn differences(expected: &FileDigests, actual: &FileDigests) -> Vec<String> {
+    let paths = BTreeSet::from_iter(expected.keys().chain(actual.keys()));
     let line = |path: &String| match (expected.get(path), actual.get(path)) {
         (_, None) => Some(format!("{path} is missing")),
         (None, _) => Some(format!("{path} is not on the leader")),

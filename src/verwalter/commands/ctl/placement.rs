@@ -8,17 +8,17 @@ use common::cli::output::print_stderr;
 use common::metrics::instance::ServiceInstancePhase;
 use common::metrics::job::JobState;
 use serde_json::{Map, Value, json};
-use verwalter_model::application::variables::{APPLICATION_TEMPLATE, NETWORK_ROLE};
+use verwalter_model::api::{NodeStatus, RoleRenderPhase};
+use verwalter_model::application::variables::{NETWORK_ROLE, is_application};
 use verwalter_model::failure::{CommandFailure, CommandResult, check_exit_code};
 use verwalter_model::instances::NodeHealthReport;
 use verwalter_model::instances::state::ReportedInstancePhase;
-use verwalter_model::remote::parse_address;
 use verwalter_model::schedule::diff::{diff_schedules, sanitize_for_terminal};
 use verwalter_model::schedule::rollout::RoleRolloutProgress;
-use verwalter_node::apply::RenderState;
+use verwalter_model::schedule::{ScheduleEnvelope, roles};
 
 use super::flags::EXIT_PROBLEMS_FOUND;
-use super::{VerwalterClient, print_line, schedule_data, submit_action};
+use super::{VerwalterClient, print_line, submit_action};
 
 /// Interval between two checks of a drain's progress.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -43,7 +43,7 @@ impl NodeDrainArgs<'_> {
     /// code.
     pub fn run(&self, client: &mut VerwalterClient) -> CommandResult {
         let host = self.host;
-        if !client.nodes()?.iter().any(|member| member["hostname"] == host) {
+        if !client.nodes()?.iter().any(|member| member.hostname == host) {
             return Err(CommandFailure::new(format!("unknown node {host}"))
                 .with_next_step("`verwalter nodes` lists the nodes"));
         }
@@ -155,44 +155,37 @@ impl NodeDrainProgress {
     /// Fetches the progress of draining `host`. Returns `None` if the node is not marked as drained.
     fn fetch(client: &mut VerwalterClient, host: &str) -> Result<Option<NodeDrainProgress>, String> {
         let leader = client.leader()?;
-        let schedule = client.get_from(leader, "/v1/schedule")?;
-        let nodes = client.nodes()?;
-        let member = nodes.iter().find(|member| member["hostname"] == host);
-        let member = member.cloned().unwrap_or_default();
-        let mut has_errors = member["errors"].as_u64() > Some(0);
-        let is_settled = if member["leads"] == true {
-            let status = client.get_from(leader, "/v1/status")?;
-            let roles = status["own_roles"].as_array().cloned().unwrap_or_default();
-            has_errors = roles.iter().any(|role| !role["error"].is_null());
-            roles.iter().all(|role| {
-                RenderState::from_status(role) == Some(RenderState::Applied) && role["is_leaving"] != true
-            })
+        let schedule: ScheduleEnvelope = client.fetch_from(leader)?;
+        let member = client.nodes()?.into_iter().find(|member| member.hostname == host);
+        let member = member.unwrap_or_default();
+        let mut has_errors = member.errors > 0;
+        let is_settled = if member.is_leader {
+            let roles = client.fetch_from::<NodeStatus>(leader)?.own_roles;
+            has_errors = roles.iter().any(|role| role.error.is_some());
+            roles.iter().all(|role| role.state == RoleRenderPhase::Applied && !role.is_leaving)
         } else {
-            member["applied"] == true && member["schedule"]["hash"] == schedule["hash"]
+            let peer = member.details.unwrap_or_default();
+            peer.applied && peer.schedule.is_some_and(|stamp| stamp.hash == schedule.hash)
         };
-        let Some(mut progress) = NodeDrainProgress::from_schedule(&schedule["data"], host, is_settled) else {
+        let Some(mut progress) = NodeDrainProgress::from_schedule(&schedule.data, host, is_settled) else {
             return Ok(None);
         };
         progress.obstacle = has_errors.then_some(DrainObstacle::FailingRole);
         // A dead node is drained before it is removed, so the command cannot wait for its report.
-        let address = member["primary_addr"].as_str().and_then(parse_address);
-        let Some(address) = address.filter(|_| member["alive"] != false) else {
+        let Some(address) = member.primary_addr.filter(|_| member.alive != Some(false)) else {
             (progress.is_settled, progress.is_unreachable) = (true, true);
             return Ok(Some(progress));
         };
         if is_settled && progress.remaining.is_empty() {
-            let report = serde_json::from_value(client.get_from(address, "/v1/instances")?).map_err(|e| {
-                format!("{host} sent an invalid list of instances: {e}; upgrade verwalter there")
-            })?;
-            progress.check_instances(&schedule["data"], &report);
+            progress.check_instances(&schedule.data, &client.fetch_from(address)?);
         }
         Ok(Some(progress))
     }
 
     /// Keeps the drain unfinished while the node reports instances or jobs of a role that has left it. A role
     /// counts as applied as soon as lithos has been asked to stop its instances.
-    fn check_instances(&mut self, schedule: &Value, report: &NodeHealthReport) {
-        let has_left = |role: &String| !schedule["roles"][role].is_null() && !self.roles.contains(role);
+    fn check_instances(&mut self, schedule: &Map<String, Value>, report: &NodeHealthReport) {
+        let has_left = |role: &String| roles::shared_variables(schedule, role).is_some() && !self.roles.contains(role);
         let (mut has_instances, mut is_stopping) = (false, false);
         for (role, services) in &report.instances {
             for instance in services.values().flatten() {
@@ -209,27 +202,17 @@ impl NodeDrainProgress {
         self.obstacle = (has_instances && !is_stopping).then_some(DrainObstacle::InstancesNotStopping);
     }
 
-    fn from_schedule(schedule: &Value, host: &str, is_settled: bool) -> Option<NodeDrainProgress> {
-        let drained = schedule["drained"].get(host)?;
-        let remaining = drained["left"].as_object().cloned().unwrap_or_default();
-        let problems = &schedule["problems"];
-        let roles = schedule["nodes"][host]["roles"].as_object();
-        let is_pinned = |role: &&String| {
-            remaining
-                .keys()
-                .all(|name| name.split('/').next() != Some(role.as_str()))
+    fn from_schedule(schedule: &Map<String, Value>, host: &str, is_settled: bool) -> Option<NodeDrainProgress> {
+        let remaining = roles::drain_record(schedule, host)?["left"].as_object().cloned().unwrap_or_default();
+        let has_problem = |name: &String| roles::problems(schedule).any(|(subject, _)| subject == *name);
+        let is_pinned = |role: &String| {
+            let is_moving = remaining.keys().any(|name| name.split('/').next() == Some(role));
+            !is_moving && role != NETWORK_ROLE && !is_application(schedule, role)
         };
+        let assigned = roles::on_node(schedule, host).map(|(role, _)| role.clone());
         Some(NodeDrainProgress {
-            is_stuck: !remaining.is_empty() && remaining.keys().all(|name| !problems[name].is_null()),
-            roles: roles
-                .into_iter()
-                .flat_map(Map::keys)
-                .filter(is_pinned)
-                .filter(|role| {
-                    *role != NETWORK_ROLE && schedule["roles"][role]["template"] != APPLICATION_TEMPLATE
-                })
-                .cloned()
-                .collect(),
+            is_stuck: !remaining.is_empty() && remaining.keys().all(has_problem),
+            roles: assigned.filter(is_pinned).collect(),
             remaining,
             is_settled,
             obstacle: None,
@@ -277,12 +260,7 @@ impl NodeDrainProgress {
 pub fn balance(client: &mut VerwalterClient, role: Option<&str>, dry_run: bool) -> CommandResult {
     let mut button = json!({ "action": "balance" });
     if let Some(role) = role {
-        let leader = client.leader()?;
-        let schedule = client.get_from(leader, "/v1/schedule")?;
-        let names = schedule["data"]
-            .as_object()
-            .map(verwalter_model::schedule::roles::names);
-        if !names.is_some_and(|names| names.iter().any(|name| name == role)) {
+        if !roles::names(&client.leader_schedule()?.data).iter().any(|name| name == role) {
             return Err(CommandFailure::new(format!("unknown role {role}"))
                 .with_next_step("`verwalter roles` lists the roles"));
         }
@@ -292,13 +270,11 @@ pub fn balance(client: &mut VerwalterClient, role: Option<&str>, dry_run: bool) 
     if dry_run {
         return submit_action(client, &action, true);
     }
-    let leader = client.leader()?;
     // A cluster without applications has no schedule.
-    let schedule = |client: &mut VerwalterClient| schedule_data(&client.get_from(leader, "/v1/schedule")?);
-    let before = schedule(client);
+    let before = client.leader_schedule();
     submit_action(client, &action, false)?;
-    let result = match (before, schedule(client)) {
-        (Ok(before), Ok(after)) if diff_schedules(&before, &after).is_empty() => {
+    let result = match (before, client.leader_schedule()) {
+        (Ok(before), Ok(after)) if diff_schedules(&before.data, &after.data).is_empty() => {
             "the scheduler found no instance to move"
         }
         (Ok(_), Ok(_)) => "the scheduler is moving instances; `verwalter roles` shows how many are ready",
@@ -311,12 +287,7 @@ pub fn balance(client: &mut VerwalterClient, role: Option<&str>, dry_run: bool) 
 
 /// Asks the scheduler to retry the version of `role` that was rolled back.
 pub fn retry(client: &mut VerwalterClient, role: &str) -> CommandResult {
-    let leader = client.leader()?;
-    let schedule = client.get_from(leader, "/v1/schedule")?;
-    let rollout = match schedule["data"].as_object() {
-        Some(data) => RoleRolloutProgress::for_role(data, role)?,
-        None => None,
-    };
+    let rollout = RoleRolloutProgress::for_role(&client.leader_schedule()?.data, role)?;
     let Some(failed) = rollout.and_then(|rollout| rollout.failed) else {
         return Err(CommandFailure::new(format!(
             "nothing to retry: {role} has no version that was rolled back"
@@ -340,7 +311,7 @@ mod tests {
             })
         };
         let summary = |schedule: &Value, is_settled| {
-            let progress = NodeDrainProgress::from_schedule(schedule, "beta", is_settled).unwrap();
+            let progress = NodeDrainProgress::from_schedule(schedule.as_object().unwrap(), "beta", is_settled).unwrap();
             (progress.text("beta"), progress.exit_code())
         };
         let moving = schedule(json!({"shop/web": "moving to another node"}), Value::Null);
@@ -356,15 +327,16 @@ mod tests {
         assert!(text.ends_with("explicitly: proxy, shop") && end == Some(0));
         empty["nodes"] = json!({});
         assert_eq!(summary(&empty, true), ("beta is empty".into(), Some(0)));
-        assert_eq!(NodeDrainProgress::from_schedule(&empty, "gamma", true), None);
+        assert_eq!(NodeDrainProgress::from_schedule(empty.as_object().unwrap(), "gamma", true), None);
     }
 
     #[test]
     fn drain_waits_for_the_instances_and_jobs_that_the_node_reports() {
         let schedule = json!({"drained": {"beta": {}}, "roles": {"shop": {}}});
+        let schedule = schedule.as_object().unwrap();
         let check = |report: Value| {
-            let mut progress = NodeDrainProgress::from_schedule(&schedule, "beta", true).unwrap();
-            progress.check_instances(&schedule, &serde_json::from_value(report).unwrap());
+            let mut progress = NodeDrainProgress::from_schedule(schedule, "beta", true).unwrap();
+            progress.check_instances(schedule, &serde_json::from_value(report).unwrap());
             (progress.exit_code(), progress.obstacle)
         };
         let instance = |role: &str, state: &str| json!({"instances": {role: {"web": [{"state": state}]}}});

@@ -10,7 +10,7 @@ use std::path::Path;
 use cluster::{KEY_FILE, generate_next_key};
 use common::cli::ParsedArgs;
 use common::cli::output::{print, stdout_error};
-use serde_json::{Value, json};
+use verwalter_model::api::ClusterNode;
 use verwalter_model::failure::{CommandFailure, CommandResult};
 
 use super::flags::VerwalterCtlOption;
@@ -31,10 +31,9 @@ pub fn run(
     parsed: &ParsedArgs<VerwalterCtlOption>,
     lost: &[&str],
 ) -> CommandResult {
-    let status = client.get("/v1/status")?;
-    let local = shell_safe_node(&status)?;
-    let peers = client.get("/v1/peers")?;
-    let (lost, others) = partition_peers(peers.as_array().map_or(&[], Vec::as_slice), lost)?;
+    let status = client.status()?;
+    let local = shell_safe_node(&status.hostname, &status.id)?;
+    let (lost, others) = partition_peers(&client.fetch::<Vec<ClusterNode>>()?, lost)?;
     let file = std::path::absolute(key_file(parsed)).map_err(|e| {
         format!(
             "cannot resolve the path of the cluster key: {e}; pass an absolute path to \
@@ -58,11 +57,10 @@ pub fn run(
 /// which must not receive the new cluster key. The second has the remaining nodes. Fails if a name matches no
 /// peer.
 fn partition_peers(
-    peers: &[Value],
+    peers: &[ClusterNode],
     names: &[&str],
 ) -> Result<(Vec<ShellSafeNodeIdentity>, Vec<ShellSafeNodeIdentity>), String> {
-    let has_name =
-        |peer: &Value, name: &str| peer["hostname"] == name || peer["name"] == name || peer["id"] == name;
+    let has_name = |peer: &ClusterNode, name: &str| [&peer.hostname, &peer.name, peer.id()].contains(&name);
     if let Some(name) = names
         .iter()
         .find(|name| !peers.iter().any(|peer| has_name(peer, name)))
@@ -72,27 +70,21 @@ fn partition_peers(
              nodes` lists the nodes"
         ));
     }
-    let is_lost = |peer: &&Value| names.iter().any(|name| has_name(peer, name));
-    let (lost, others): (Vec<&Value>, Vec<&Value>) = peers.iter().partition(is_lost);
+    let is_lost = |peer: &&ClusterNode| names.iter().any(|name| has_name(peer, name));
+    let (lost, others): (Vec<_>, Vec<_>) = peers.iter().partition(is_lost);
     // For a node that is excluded from the new cluster key, the name appears only in a comment of the
     // generated shell script. Shell metacharacters in that name must therefore not block the key rotation.
-    let by_id = |status: &Value| {
-        shell_safe_node(status)
-            .or_else(|_| shell_safe_node(&json!({ "hostname": status["id"], "id": status["id"] })))
-    };
+    let by_name = |peer: &ClusterNode| shell_safe_node(&peer.hostname, peer.id());
+    let by_id = |peer: &ClusterNode| by_name(peer).or_else(|_| shell_safe_node(peer.id(), peer.id()));
     let lost = lost.into_iter().map(by_id).collect::<Result<_, _>>()?;
-    let others = others
-        .into_iter()
-        .map(shell_safe_node)
-        .collect::<Result<_, _>>()?;
+    let others = others.into_iter().map(by_name).collect::<Result<_, _>>()?;
     Ok((lost, others))
 }
 
-/// Extracts a node's hostname and ID. Fails if either contains shell metacharacters, because a compromised
+/// Fails if a node's hostname or ID contains shell metacharacters, because a compromised
 /// node can choose its own name.
-fn shell_safe_node(status: &Value) -> Result<ShellSafeNodeIdentity, String> {
-    let text = |key: &str| status[key].as_str().unwrap_or_default().to_string();
-    let (host, id) = (text("hostname"), text("id"));
+fn shell_safe_node(host: &str, id: &str) -> Result<ShellSafeNodeIdentity, String> {
+    let (host, id) = (host.to_string(), id.to_string());
     if is_shell_safe(&host, "-_.") && !host.starts_with('-') && is_shell_safe(&id, "") {
         Ok(ShellSafeNodeIdentity { host, id })
     } else {
@@ -164,7 +156,7 @@ mod tests {
 
     #[test]
     fn excludes_lost_nodes_and_rejects_unsafe_names() {
-        let peer = |host: &str| json!({ "hostname": host, "name": "x.example", "id": "0f" });
+        let peer = |host: &str| -> ClusterNode { serde_json::from_value(serde_json::json!({ "hostname": host, "name": "x.example", "id": "0f" })).unwrap() };
         let peers = [peer("beta"), peer("gamma")];
         let (lost, others) = partition_peers(&peers, &["gamma"]).unwrap();
         assert_eq!(

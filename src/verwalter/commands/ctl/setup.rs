@@ -24,11 +24,12 @@ use serde_json::Value;
 use sys::fs::replace;
 use sys::random;
 use verwalter_model::distribution::accept::{ApplicationDeploySettings, DeployAcceptanceConfig};
+use verwalter_model::api::{ClusterNode, DaemonResource, NodeStatus};
 use verwalter_model::distribution::messages::ClusterJoinSettings;
 use verwalter_model::distribution::{DISTRIBUTION_PORT_OFFSET, accept, auth};
 use verwalter_model::facts::MAX_ZONE_BYTES;
 use verwalter_model::failure::{CommandFailure, CommandResult};
-use verwalter_model::remote::{DEFAULT_PORT, REQUEST_TIMEOUT, resolve_addresses};
+use verwalter_model::remote::{DEFAULT_PORT, LOCAL_DAEMON, REQUEST_TIMEOUT, resolve_addresses};
 use verwalter_model::secrets_key;
 use verwalter_node::host::daemon_dirs::{ACCEPT_FILE, OPTIONS_FILE, node_client};
 use verwalter_node::mesh::daemon_options::{CANTAL_OPTIONS_FILE, CANTAL_PORT};
@@ -83,7 +84,7 @@ pub fn init(parsed: &ParsedArgs<VerwalterCtlOption>) -> CommandResult {
     if install(&files)? {
         let mut remote = node_client(REQUEST_TIMEOUT)?;
         wait_for("verwalter is not responding", || {
-            remote.get(local_daemon_address(), "/v1/status").ok()
+            NodeStatus::fetch(&mut remote, LOCAL_DAEMON).ok()
         })?;
         wait_for_join_ports()?;
     }
@@ -248,8 +249,8 @@ fn node_names_once_joined(
     remote: &mut DaemonApiClient,
     node: &ClusterJoinContactNode,
 ) -> Option<BTreeSet<String>> {
-    let local_status = remote.get(local_daemon_address(), "/v1/status").ok()?;
-    if local_status["peers"] == 0 {
+    let local_status = NodeStatus::fetch(remote, LOCAL_DAEMON).ok()?;
+    if local_status.peers == 0 {
         return None;
     }
     let daemon_port = node
@@ -257,13 +258,12 @@ fn node_names_once_joined(
         .port()
         .saturating_sub(DISTRIBUTION_PORT_OFFSET);
     let daemon_address = SocketAddr::new(node.distribution_address.ip(), daemon_port);
-    let peers = remote.get(daemon_address, "/v1/peers").ok()?;
-    let peers = peers.as_array()?;
-    if !peers.iter().any(|peer| peer["id"] == local_status["id"]) {
+    let peers = Vec::<ClusterNode>::fetch(remote, daemon_address).ok()?;
+    if !peers.iter().any(|peer| peer.id() == local_status.id) {
         return None;
     }
-    let names = peers.iter().filter_map(|peer| peer["hostname"].as_str());
-    Some(names.chain([&*node.welcome.node]).map(String::from).collect())
+    let names = peers.into_iter().map(|peer| peer.hostname);
+    Some(names.chain([node.welcome.node.clone()]).collect())
 }
 
 /// The existing node that `join` has contacted, and the cluster settings that it reported.
@@ -461,7 +461,7 @@ fn install(files: &[NodeSetupConfigFile]) -> Result<bool, String> {
 /// A script may let the next node join through this one at once, and `join` tries these ports only once.
 fn wait_for_join_ports() -> Result<(), String> {
     for port in [DEFAULT_PORT + DISTRIBUTION_PORT_OFFSET, CANTAL_PORT] {
-        let address = SocketAddr::new(local_daemon_address().ip(), port);
+        let address = SocketAddr::new(LOCAL_DAEMON.ip(), port);
         wait_for(&format!("port {port} is not open"), || {
             TcpStream::connect_timeout(&address, REQUEST_TIMEOUT).ok()
         })?;
@@ -476,6 +476,3 @@ fn wait_for<T>(timeout_message: &str, mut poll: impl FnMut() -> Option<T>) -> Re
     })
 }
 
-fn local_daemon_address() -> SocketAddr {
-    ([127, 0, 0, 1], DEFAULT_PORT).into()
-}

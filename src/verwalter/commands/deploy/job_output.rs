@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use cluster::api_client::{DaemonApiClient, parse_json_response};
 use common::cli::output::{print_colored, print_stderr};
 use common::secrets::Ed25519PrivateKey;
+use verwalter_model::remote::decode_response;
 use verwalter_model::application::output_log::JobOutputPage;
 use verwalter_model::application::status::{ApplicationJobState, ApplicationStatus};
 
@@ -116,8 +117,7 @@ impl<'a> JobOutputPrinter<'a> {
         let request = signed_get(*self.addresses.get(node)?, self.key, &path)
             .idle_timeout(SLOW_NODE_TIMEOUT)
             .max_response_bytes(MAX_PAGE_BYTES);
-        let response = self.client.send_and_wait(request).ok()?;
-        serde_json::from_value(parse_json_response(response).ok()?).ok()
+        decode_response(self.client.send_and_wait(request)).ok()
     }
 
     /// Prints the last lines of a failed job, unless they have been streamed.

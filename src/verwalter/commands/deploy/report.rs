@@ -3,12 +3,11 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use cluster::api_client::{DaemonResponseResult, parse_json_response};
 use cluster::http::{HttpMethod, OutgoingHttpRequest};
 use common::secrets::Ed25519PrivateKey;
 use verwalter_model::distribution::application_report::ApplicationReport;
 use verwalter_model::distribution::auth;
-use verwalter_model::remote::explain_unreachable_node;
+use verwalter_model::remote::decode_response;
 
 use crate::transport::ClusterConnection;
 
@@ -25,10 +24,7 @@ pub fn fetch_report(
     application: &str,
 ) -> Result<ApplicationReport, String> {
     let mut client = connection.client(REPORT_TIMEOUT)?;
-    decode_report(
-        address,
-        client.send_and_wait(report_request(address, key, application)),
-    )
+    decode_response(client.send_and_wait(report_request(address, key, application)))
 }
 
 /// Builds the signed request for a report.
@@ -42,15 +38,4 @@ pub fn report_request(
 
 pub fn signed_get(address: SocketAddr, key: &Ed25519PrivateKey, path: &str) -> OutgoingHttpRequest {
     auth::signed_request(key, HttpMethod::Get, address, path, &[]).idle_timeout(REPORT_TIMEOUT)
-}
-
-/// Decodes the response to [`report_request`].
-pub fn decode_report(
-    address: SocketAddr,
-    response: DaemonResponseResult,
-) -> Result<ApplicationReport, String> {
-    let response = response.map_err(explain_unreachable_node)?;
-    serde_json::from_value(parse_json_response(response)?).map_err(|e| {
-        format!("{address}: unexpected response: {e}; use the same verwalter version as the nodes")
-    })
 }

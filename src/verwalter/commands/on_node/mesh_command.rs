@@ -5,7 +5,6 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 use std::time::Duration;
 
-use cluster::api_client::parse_json_response;
 use common::cli::output::{print, print_stderr, stdout_error};
 use common::cli::{
     CliOption, CliProgramSpec, ParsedArgs, PositionalArg, PositionalArgArity, ShellCompletionKind,
@@ -15,12 +14,13 @@ use common::lithos_config::master::LithosDirectories;
 use common::lithos_config::set_aside;
 use common::secrets::openssh;
 use serde_derive::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::json;
+use verwalter_model::api::{ClusterNode, DaemonResource};
 use verwalter_model::application::status::ApplicationStatus;
 use verwalter_model::distribution::accept::{DeployAcceptanceConfig, parse_owner_key};
 use verwalter_model::distribution::sandbox_rules;
 use verwalter_model::failure::{CommandFailure, CommandResult, run_command};
-use verwalter_model::remote::DEFAULT_PORT;
+use verwalter_model::remote::{DEFAULT_PORT, LOCAL_DAEMON, decode_response};
 use verwalter_model::schedule::exclusion::EXCLUSION_FILE;
 use verwalter_node::host::daemon_dirs::ACCEPT_FILE;
 use verwalter_node::host::daemon_dirs::node_client;
@@ -34,6 +34,7 @@ use verwalter_node::mesh::{
 use verwalter_node::network::topology::SavedNetworkState;
 use verwalter_node::schedule_store::disk;
 
+use crate::ctl::setup::ports::AgentPeerList;
 use crate::ctl::flags::EXIT_PROBLEMS_FOUND;
 
 const FETCH_TIMEOUT: Duration = Duration::from_secs(3);
@@ -136,38 +137,22 @@ fn state(storage: &Path) -> Result<NodeMeshState, String> {
     let saved = SavedNetworkState::load(storage).ok().flatten();
     let mesh = LocalMesh::load(storage).ok().flatten();
     let mut client = node_client(FETCH_TIMEOUT)?;
-    let mut get = |port: u16, path| {
-        client
-            .get(([127, 0, 0, 1], port).into(), path)
-            .unwrap_or_default()
-    };
-    let peers = [
-        get(DEFAULT_PORT, "/v1/peers"),
-        get(CANTAL_PORT, "/v2/peers")["peers"].clone(),
-    ];
-    let names = peers
-        .iter()
-        .filter_map(Value::as_array)
-        .flatten()
-        .filter_map(|peer| peer["hostname"].as_str());
+    let nodes = Vec::<ClusterNode>::fetch(&mut client, LOCAL_DAEMON).unwrap_or_default();
+    let agent = SocketAddr::new(LOCAL_DAEMON.ip(), CANTAL_PORT);
+    let agents = AgentPeerList::fetch(&mut client, agent).unwrap_or_default().peers;
+    let live = agents.iter().filter(|peer| peer.is_alive);
+    let names = nodes.iter().map(|node| node.hostname.clone());
     let applications =
         sandbox_rules::scan(&LithosDirectories::of_this_host().sandboxes, &BTreeMap::new()).applications;
-    let live = peers[1]
-        .as_array()
-        .into_iter()
-        .flatten()
-        .filter(|peer| peer["is_alive"] == true);
     let schedule = disk::load(storage).ok().flatten();
     let statuses = schedule
         .map(|schedule| ApplicationStatus::all(schedule.data()))
         .unwrap_or_default();
     Ok(NodeMeshState {
-        live_peer_names: live
-            .filter_map(|peer| peer["hostname"].as_str().map(String::from))
-            .collect(),
-        verwalter_peers: peer_addresses(&peers[0]),
-        cantal_peers: peer_addresses(&peers[1]),
-        peer_names: names.map(String::from).collect(),
+        live_peer_names: live.clone().map(|peer| peer.hostname.clone()).collect(),
+        verwalter_peers: nodes.iter().filter_map(|node| Some(node.primary_addr?.ip())).collect(),
+        cantal_peers: live.filter_map(|peer| Some(peer.primary_addr?.ip())).collect(),
+        peer_names: names.chain(agents.iter().map(|peer| peer.hostname.clone())).collect(),
         data_nodes: applications
             .into_iter()
             .map(|(name, settings)| {
@@ -189,16 +174,6 @@ fn state(storage: &Path) -> Result<NodeMeshState, String> {
     })
 }
 
-fn peer_addresses(peers: &Value) -> Vec<IpAddr> {
-    let address = |peer: &Value| Some(peer["primary_addr"].as_str()?.parse::<SocketAddr>().ok()?.ip());
-    peers
-        .as_array()
-        .into_iter()
-        .flatten()
-        .filter(|peer| peer["is_alive"] != false)
-        .filter_map(address)
-        .collect()
-}
 
 /// Tests the tunnels to the nodes `names`, or to all nodes.
 fn print_links(mesh: &LocalMesh, names: &[String], storage: &Path, is_json: bool) -> CommandResult {
@@ -255,10 +230,7 @@ fn fetch_newer_list(mesh: &LocalMesh, storage: &Path) -> Result<(), String> {
     let requests = mesh.peers().map(request).collect();
     let mut serial = mesh.list.serial;
     for (peer, response) in mesh.peers().zip(client.send_all(requests)) {
-        let body = response
-            .ok()
-            .and_then(|response| parse_json_response(response).ok());
-        let signed = body.and_then(|body| serde_json::from_value::<SignedMemberList>(body).ok());
+        let signed = decode_response::<SignedMemberList>(response).ok();
         let verified = signed.and_then(|signed| Some((signed.verify().ok()?, signed)));
         if let Some((list, signed)) = verified.filter(|(list, _)| list.serial > serial) {
             match check_owner(&signed.signer).and_then(|()| signed.save(storage)) {

@@ -9,6 +9,7 @@ use common::secrets::{Ed25519PrivateKey, openssh};
 use rustc_serialize::hex::ToHex;
 use serde_json::Value;
 use sha2::{Digest, Sha256};
+use verwalter_model::api::NodeStatus;
 use verwalter_model::distribution::version;
 use verwalter_node::port_check::{NODE_PORTS, NodePort};
 use verwalter_node::proxy::listener::CaddyListener;
@@ -331,12 +332,12 @@ impl SetupServer {
         self.ssh.run_with_input(&script, input)
     }
 
-    /// Returns the daemon's status, or null if it does not respond.
-    pub fn status(&self) -> Result<Value, String> {
+    /// Returns the daemon's status, or `None` if it does not respond.
+    pub fn status(&self) -> Result<Option<NodeStatus>, String> {
         let text = self
             .ssh
             .run(&format!("{}/verwalter status --json || :", self.bin()))?;
-        Ok(serde_json::from_str(&text).unwrap_or_default())
+        Ok(serde_json::from_str(&text).ok())
     }
 
     fn has_program(&self, program: &LocalNodeProgram) -> bool {

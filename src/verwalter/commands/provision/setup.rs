@@ -699,7 +699,7 @@ fn resume(server: &SetupServer) -> Result<(), String> {
     }
     wait_until(
         "verwalter does not respond; see `journalctl -u verwalter` there",
-        || Ok(!server.status()?.is_null()),
+        || Ok(server.status()?.is_some()),
     )
 }
 

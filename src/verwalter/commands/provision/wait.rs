@@ -25,7 +25,7 @@ pub fn wait_for_cantal(server: &SetupServer) -> Result<(), String> {
         "verwalter on {} cannot reach cantal; see `journalctl -u cantal` there",
         server.name
     );
-    wait_until(&problem, || Ok(!server.status()?["peers_timestamp"].is_null()))
+    wait_until(&problem, || Ok(server.status()?.is_some_and(|status| status.peers_timestamp.is_some())))
 }
 
 /// Waits until all `servers` report the same leader, and returns its name.
@@ -35,7 +35,7 @@ pub fn wait_for_leader(servers: &[SetupServer]) -> Result<String, String> {
         leaders.clear();
         for server in servers {
             let status = server.status().map_err(|e| format!("{}: {e}", server.name))?;
-            leaders.push(status["leader"]["hostname"].as_str().map(String::from));
+            leaders.push(status.and_then(|status| status.leader?.hostname));
         }
         Ok(leaders
             .iter()

@@ -42,11 +42,11 @@ pub fn run(selected: Option<&str>, lost: &[String]) -> CommandResult {
 fn check_members(servers: &[SetupServer]) -> Result<(), String> {
     let mut leaders = Vec::new();
     for server in servers {
-        let status = server.status()?;
-        if !status["leader"].is_object() {
+        let status = server.status()?.unwrap_or_default();
+        let Some(leader) = status.leader else {
             return Err(format!("{} has no leader; see `verwalter status`", server.name));
-        }
-        let mut count = node_count(&status);
+        };
+        let mut count = status.peers + 1;
         if count < servers.len() {
             // Shortly after `setup`, a node may not have discovered all the others yet.
             print_line(&format!(
@@ -54,7 +54,7 @@ fn check_members(servers: &[SetupServer]) -> Result<(), String> {
                 server.name
             ));
             poll(|| {
-                count = node_count(&server.status()?);
+                count = server.status()?.unwrap_or_default().peers + 1;
                 Ok(count >= servers.len())
             })?;
         }
@@ -65,7 +65,7 @@ fn check_members(servers: &[SetupServer]) -> Result<(), String> {
                 servers.len()
             ));
         }
-        leaders.push(status["leader"]["hostname"].clone());
+        leaders.push(leader.hostname);
     }
     if leaders.windows(2).any(|pair| pair[0] != pair[1]) {
         return Err("the nodes report different leaders; see `verwalter nodes`".into());
@@ -73,6 +73,3 @@ fn check_members(servers: &[SetupServer]) -> Result<(), String> {
     Ok(())
 }
 
-fn node_count(status: &serde_json::Value) -> usize {
-    status["peers"].as_u64().unwrap_or_default() as usize + 1
-}

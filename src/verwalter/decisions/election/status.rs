@@ -3,21 +3,13 @@
 use cluster::MachineId;
 use serde_derive::Serialize;
 use sys::time::MonotonicTime;
+use verwalter_model::api::LeaderReachableClusterShare;
 
 use super::members::{ElectionMember, majority};
 use super::message::{ElectionMessage, ElectionMessageBody};
 use super::role::ElectionRole;
 use super::state_machine::LeaderElectionStateMachine;
 
-/// The number of nodes that the leader can reach, and the total number of nodes. The scheduler receives these
-/// counts in the `partition` field of its input.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-pub struct LeaderReachableClusterShare {
-    /// The number of nodes that are up, including the leader.
-    pub reachable: u32,
-    /// The number of known nodes, including the leader.
-    pub known: u32,
-}
 
 /// A snapshot of the election state on this node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]

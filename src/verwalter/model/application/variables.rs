@@ -15,6 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 
 use common::lithos_config::ConfiguredProcessKind;
+use crate::schedule::roles;
 use common::lithos_config::set_aside::FileProtection;
 use common::lithos_config::sites::SiteConfig;
 use serde_derive::{Deserialize, Serialize};
@@ -34,8 +35,7 @@ pub const NETWORK_ROLE: &str = "application-network";
 
 /// Returns whether `role` is an application in the data of `schedule`.
 pub fn is_application(schedule: &Map<String, Value>, role: &str) -> bool {
-    let roles = schedule.get("roles");
-    roles.is_some_and(|roles| roles[role]["template"] == APPLICATION_TEMPLATE)
+    roles::shared_variables(schedule, role).is_some_and(|role| role["template"] == APPLICATION_TEMPLATE)
 }
 
 /// Returns the error of `restore` for an application. Its earlier variables would run old code under the current

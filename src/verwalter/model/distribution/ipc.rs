@@ -275,6 +275,7 @@ pub struct DeployedReleaseSummary {
 
 /// The release that an image came from, and the reason why this node retains the image.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct ImageOriginAndRetention {
     /// The newest version that uses the image.
     pub version: String,

@@ -50,13 +50,12 @@ pub struct ClusterSchedule {
     text: Rc<str>,
 }
 
-/// The JSON wrapper in which a schedule is sent and stored. It holds the schedule's data, timestamp, hash and
-/// originating leader.
+/// A schedule as it is stored and sent. Its data may be redacted, and then does not match the hash.
 #[derive(Deserialize)]
-struct ScheduleEnvelope {
-    timestamp: UnixTime,
-    hash: String,
-    data: Map<String, Value>,
+pub struct ScheduleEnvelope {
+    pub timestamp: UnixTime,
+    pub hash: String,
+    pub data: Map<String, Value>,
     origin: MachineId,
     position: Option<SchedulePosition>,
 }

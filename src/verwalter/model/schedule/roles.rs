@@ -156,6 +156,28 @@ fn find_non_object_path(data: &Map<String, Value>) -> Option<String> {
         })
 }
 
+/// Returns the roles that the schedule assigns to `node`, with their variables for that node.
+pub fn on_node<'a>(data: &'a Map<String, Value>, node: &str) -> impl Iterator<Item = (&'a String, &'a Value)> + use<'a> {
+    let node = child_object(child_object(Some(data), "nodes"), node);
+    child_object(node, "roles").into_iter().flatten()
+}
+
+/// Returns the nodes that have `role`, with the role's variables for each node.
+pub fn placements<'a>(data: &'a Map<String, Value>, role: &str) -> impl Iterator<Item = (&'a String, &'a Value)> {
+    let nodes = child_object(Some(data), "nodes").into_iter().flatten();
+    nodes.filter_map(move |(node, assignment)| Some((node, assignment["roles"].get(role)?)))
+}
+
+/// Returns the variables that `role` has on all nodes.
+pub fn shared_variables<'a>(data: &'a Map<String, Value>, role: &str) -> Option<&'a Value> {
+    data.get("roles")?.get(role)
+}
+
+/// Returns the scheduler's record of the drain of `node`, if the node is drained.
+pub fn drain_record<'a>(data: &'a Map<String, Value>, node: &str) -> Option<&'a Value> {
+    data.get("drained")?.get(node)
+}
+
 fn child_object<'a>(parent: Option<&'a Map<String, Value>>, key: &str) -> Option<&'a Map<String, Value>> {
     parent?.get(key)?.as_object()
 }

@@ -75,6 +75,7 @@ use serde_json::Value;
 use sys::calendar::UtcDateTime;
 use sys::poller::{EpollInterest, EpollPoller};
 use sys::time::MonotonicTime;
+use verwalter_model::api::{RoleRenderPhase, RoleStatus};
 use verwalter_model::schedule::roles::roles_for_node;
 use verwalter_model::schedule::{ClusterSchedule, canonical};
 
@@ -82,7 +83,7 @@ use self::drift::RenderedFileDriftDetector;
 use self::fingerprint::TemplateDigestCache;
 use self::images::ImagesAwaitedByRoles;
 use self::journal::DeploymentJournal;
-use self::queue::{RoleRenderFailure, RoleRenderPhase, RoleRenderQueue, RoleRenderedOrRemoved};
+use self::queue::{RoleRenderFailure, RoleRenderQueue, RoleRenderedOrRemoved};
 use self::records::{AppliedRoleStore, RoleTemplateValuesSnapshot};
 use self::renderer::{RendererInvocationOptions, RendererProcess, failure_with_side_effects};
 use self::sources::RoleSnapshotSelector;
@@ -92,10 +93,8 @@ use crate::deployment_logs::is_role_name;
 use crate::render::VERSION;
 
 pub use journal::deployment_id;
-pub use queue::RoleRenderPhase as RenderState;
 pub use renderer::RendererLaunchMethod;
 pub use settings::ScheduleApplierSettings;
-pub use status::RoleStatus;
 
 /// The template variables of a role (application), by variable name.
 pub type RoleTemplateVariables = serde_json::Map<String, Value>;

@@ -1,7 +1,7 @@
 //! The surroundings of a request: the local daemon, the leader, and the workstation that waits for the result.
 
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::Ipv4Addr;
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -11,10 +11,11 @@ use cluster::api_client::{DaemonApiClient, parse_json_response, signed_post};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use sys::{deadline, poll};
+use verwalter_model::api::{DaemonResource, NodeStatus};
 use verwalter_model::application::data::{DataRelease, DataRequest, DataStatus, OPERATION_ACTION};
 use verwalter_model::application::status::ApplicationStatus;
 use verwalter_model::distribution::accept::DiskSpaceReserve;
-use verwalter_model::remote::{DEFAULT_DEPLOY_PORT, DEFAULT_PORT, explain_error, parse_address};
+use verwalter_model::remote::{DEFAULT_DEPLOY_PORT, LOCAL_DAEMON, decode, explain_error};
 use verwalter_model::schedule::{ClusterSchedule, rollout};
 use verwalter_model::ssh::progress::ProgressEvent;
 
@@ -28,7 +29,6 @@ const ACTION_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Covers the transfer of the parent's images to a leader that lacks them.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(120);
-const LOCAL_DAEMON: (Ipv4Addr, u16) = (Ipv4Addr::LOCALHOST, DEFAULT_PORT);
 
 #[derive(Clone)]
 pub struct DataSession {
@@ -38,7 +38,7 @@ pub struct DataSession {
     pub node: String,
     /// Whether the cluster had a leader at the start of the session.
     pub has_leader: bool,
-    machine_id: Value,
+    machine_id: String,
     pub storage: PathBuf,
     cluster_key: PathBuf,
 }
@@ -54,9 +54,9 @@ impl DataSession {
         Ok(DataSession {
             directory: DataDirectory::of(application)?,
             reserve,
-            node: status["hostname"].as_str().unwrap_or_default().into(),
-            has_leader: !status["leader"].is_null(),
-            machine_id: status["id"].clone(),
+            node: status.hostname,
+            has_leader: status.leader.is_some(),
+            machine_id: status.id,
             storage: storage.into(),
             cluster_key: cluster_key.into(),
         })
@@ -110,8 +110,7 @@ impl DataSession {
             Some(&ClusterSecretKey::read(&self.cluster_key)?),
         );
         let response = client.send_and_wait(call.idle_timeout(RELEASE_TIMEOUT));
-        serde_json::from_value(parse_json_response(response.map_err(explain_error)?)?)
-            .map_err(|e| format!("invalid response to {path}: {e}"))
+        decode(parse_json_response(response.map_err(explain_error)?)?)
     }
 
     /// Waits until `newest` finds `version` in the leader's status.
@@ -151,13 +150,8 @@ impl DataSession {
     /// Returns once a majority of the nodes has stored the action's effect.
     pub fn send_action(&self, action: &str, argument: &str, value: &str) -> Result<(), String> {
         let (mut client, status) = connect(&self.cluster_key)?;
-        if status["leader"].is_null() {
-            return Err("the cluster has no leader; see `verwalter status`".into());
-        }
-        let leader = status["leader"]["addr"]
-            .as_str()
-            .and_then(parse_address)
-            .unwrap_or(LOCAL_DAEMON.into());
+        let leader = status.leader_address(LOCAL_DAEMON);
+        let leader = leader.ok_or("the cluster has no leader; see `verwalter status`")?;
         let body = json!({"button": {"role": self.directory.application, "action": action, argument: value}});
         client
             .post(leader, "/v1/wait_action", &body)
@@ -166,11 +160,9 @@ impl DataSession {
     }
 }
 
-fn connect(cluster_key: &Path) -> Result<(DaemonApiClient, Value), String> {
+fn connect(cluster_key: &Path) -> Result<(DaemonApiClient, NodeStatus), String> {
     let mut client = DaemonApiClient::new(Some(ClusterSecretKey::read(cluster_key)?), ACTION_TIMEOUT)?;
-    let status = client
-        .get(SocketAddr::from(LOCAL_DAEMON), "/v1/status")
-        .map_err(explain_error)?;
+    let status = NodeStatus::fetch(&mut client, LOCAL_DAEMON).map_err(explain_error)?;
     Ok((client, status))
 }
 

@@ -13,13 +13,13 @@ use std::time::{Duration, Instant};
 
 use cluster::ClusterSecretKey;
 use cluster::auth::SESSION_LIFETIME;
-use serde_json::Value;
 use sys::time::UnixTime;
 use sys::{interfaces, poll};
+use verwalter_model::api::{ClusterNode, DaemonResource, NodeStatus};
 use verwalter_model::audit::AuditRecord;
 use verwalter_model::distribution::accept::AuthorizedSigner;
 use verwalter_model::failure::{CommandResult, print_text};
-use verwalter_model::remote::{DEFAULT_DEPLOY_PORT, DEFAULT_PORT, parse_address};
+use verwalter_model::remote::{DEFAULT_DEPLOY_PORT, DEFAULT_PORT, LOCAL_DAEMON};
 use verwalter_model::ssh::login::NamedLogin;
 use verwalter_model::ssh::relay::{RelayGreeting, RelayPeer, RelayRequest, RelayService};
 
@@ -86,7 +86,7 @@ pub fn serve(fingerprint: &str, text: &str) -> CommandResult {
 
 fn greet(dirs: &VerwalterDaemonDirs, fingerprint: &str, signer: AuthorizedSigner) -> CommandResult {
     // Without its daemon, this node cannot serve the client, which then tries the next one.
-    let status = ask_daemon("/v1/status")?;
+    let status: NodeStatus = ask_daemon()?;
     let key = ClusterSecretKey::read(&dirs.cluster_key)?;
     let login = NamedLogin {
         key: fingerprint.into(),
@@ -95,7 +95,7 @@ fn greet(dirs: &VerwalterDaemonDirs, fingerprint: &str, signer: AuthorizedSigner
     };
     let targets = RelayTargets::read(dirs)?;
     if !targets.peers.is_empty()
-        && (status["leader"].is_null() || connect_locally(DEFAULT_DEPLOY_PORT).is_err())
+        && (status.leader.is_none() || connect_locally(DEFAULT_DEPLOY_PORT).is_err())
     {
         std::thread::sleep(DEGRADED_GREETING_DELAY);
     }
@@ -134,8 +134,8 @@ fn connect_locally(port: u16) -> io::Result<TcpStream> {
     TcpStream::connect((Ipv4Addr::LOCALHOST, port))
 }
 
-fn ask_daemon(path: &str) -> Result<Value, String> {
-    let response = node_client(CONNECT_TIMEOUT)?.get((Ipv4Addr::LOCALHOST, DEFAULT_PORT).into(), path);
+fn ask_daemon<T: DaemonResource>() -> Result<T, String> {
+    let response = T::fetch(&mut node_client(CONNECT_TIMEOUT)?, LOCAL_DAEMON);
     response.map_err(|e| {
         format!("verwalter does not respond on the node ({e}); see `journalctl -u verwalter` there")
     })
@@ -173,20 +173,17 @@ impl RelayTargets {
     }
 
     fn from_daemon() -> Result<RelayTargets, String> {
-        let (status, peers) = (ask_daemon("/v1/status")?, ask_daemon("/v1/peers")?);
-        let peers = peers.as_array().into_iter().flatten().filter_map(|peer| {
-            let address = parse_address(peer["primary_addr"].as_str()?)?.ip();
-            Some((
-                peer["hostname"].as_str()?.into(),
-                RelayPeer {
-                    address,
-                    ssh_port: None,
-                    host_keys: Vec::new(),
-                },
-            ))
+        let own_name = ask_daemon::<NodeStatus>()?.hostname;
+        let peers = ask_daemon::<Vec<ClusterNode>>()?.into_iter().filter_map(|node| {
+            let peer = RelayPeer {
+                address: node.primary_addr?.ip(),
+                ssh_port: None,
+                host_keys: Vec::new(),
+            };
+            Some((node.hostname, peer))
         });
         Ok(RelayTargets {
-            own_name: status["hostname"].as_str().unwrap_or_default().into(),
+            own_name,
             peers: peers.collect(),
         })
     }

@@ -8,9 +8,10 @@ use cluster::ClusterSecretKey;
 use cluster::api_client::DaemonApiClient;
 use serde_derive::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use verwalter_model::api::DaemonResource;
 use verwalter_model::distribution::DISTRIBUTION_PORT_OFFSET;
 use verwalter_model::failure::{CommandFailure, CommandResult};
-use verwalter_model::remote::{DEFAULT_PORT, source_address};
+use verwalter_model::remote::{DEFAULT_PORT, decode, source_address};
 use verwalter_node::mesh::daemon_options::CANTAL_PORT;
 use verwalter_node::mesh::{DEFAULT_STORAGE_DIR, LocalMesh, daemon_options, links};
 use verwalter_node::port_check::{
@@ -50,11 +51,20 @@ impl PortCheckResult {
 
 /// Another node, as a cantal agent lists it.
 #[derive(Deserialize)]
-struct PortCheckPeer {
-    hostname: String,
-    primary_addr: Option<SocketAddr>,
+pub struct AgentPeer {
+    pub hostname: String,
+    pub primary_addr: Option<SocketAddr>,
     #[serde(default)]
-    is_alive: bool,
+    pub is_alive: bool,
+}
+
+#[derive(Default, Deserialize)]
+pub struct AgentPeerList {
+    pub peers: Vec<AgentPeer>,
+}
+
+impl DaemonResource for AgentPeerList {
+    const PATH: &str = "/v2/peers";
 }
 
 /// The running check of the ports between this node and one other.
@@ -79,9 +89,7 @@ impl NodePairCheck {
             "/v1/port_check",
             &Value::Null,
         );
-        let report = response
-            .map_err(|e| e.to_string())
-            .and_then(|value| serde_json::from_value::<PortProbeReport>(value).map_err(|e| e.to_string()));
+        let report = response.map_err(|e| e.to_string()).and_then(decode::<PortProbeReport>);
         // The other node has just emptied its capture buffer, so the probes fit even if it is busy. A node that
         // does not support the check gets none, because it would log them as packets with a wrong key.
         if report.is_ok() {
@@ -153,16 +161,14 @@ fn local_host(peer: IpAddr) -> Option<PortCheckHost> {
     })
 }
 
-fn fetch_peers(key: Option<&ClusterSecretKey>, agent: IpAddr) -> Result<Vec<PortCheckPeer>, String> {
+fn fetch_peers(key: Option<&ClusterSecretKey>, agent: IpAddr) -> Result<Vec<AgentPeer>, String> {
     let mut client = DaemonApiClient::new(key.cloned(), REQUEST_TIMEOUT)?;
-    let response = client.get(SocketAddr::new(agent, CANTAL_PORT), "/v2/peers");
-    let list = response
-        .map_err(|e| format!("cannot get the node list from cantal: {e}; check that it is running"))?;
-    serde_json::from_value(list["peers"].clone())
-        .map_err(|e| format!("invalid node list from cantal at {agent}: {e}"))
+    let list = AgentPeerList::fetch(&mut client, SocketAddr::new(agent, CANTAL_PORT));
+    let list = list.map_err(|e| format!("cannot get the node list from cantal: {e}; check that it is running"))?;
+    Ok(list.peers)
 }
 
-fn check(key: Option<&ClusterSecretKey>, peers: &[PortCheckPeer]) -> Result<PortCheckResult, String> {
+fn check(key: Option<&ClusterSecretKey>, peers: &[AgentPeer]) -> Result<PortCheckResult, String> {
     let mut result = PortCheckResult::default();
     for peers in peers.chunks(MAX_CONCURRENT_NODES) {
         let mut client = DaemonApiClient::new(key.cloned(), REQUEST_TIMEOUT)?;
@@ -249,7 +255,7 @@ pub fn check_ports(key: Option<&ClusterSecretKey>, is_json: bool) -> CommandResu
 /// Fails if the cluster could not work.
 pub fn check_before_join(key: &ClusterSecretKey, contact: PortCheckHost) -> Result<(), String> {
     let mut peers = fetch_peers(Some(key), contact.address)?;
-    peers.push(PortCheckPeer {
+    peers.push(AgentPeer {
         hostname: contact.name,
         primary_addr: Some(SocketAddr::new(contact.address, CANTAL_PORT)),
         is_alive: true,

@@ -109,10 +109,7 @@ fn scheduled_count(schedule: &Map<String, Value>, node: &str, target: &str) -> u
     let (role, daemon) = target
         .split_once('/')
         .map_or((target, None), |(role, daemon)| (role, Some(daemon)));
-    let roles = schedule
-        .get("nodes")
-        .and_then(|nodes| nodes.get(node)?.get("roles"));
-    let Some(role) = roles.and_then(|roles| roles.get(role)) else {
+    let Some((_, role)) = roles::on_node(schedule, node).find(|(name, _)| *name == role) else {
         return 0;
     };
     let Some(daemon) = daemon else {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use sys::time::MonotonicTime;
+use verwalter_model::api::RoleRenderPhase;
 use verwalter_model::application::variables::NETWORK_ROLE;
 
 /// The desired or actual state of a role (application) on this node.
@@ -50,19 +51,6 @@ impl Default for RenderQueueLimits {
 /// A render that takes longer than this no longer counts against the concurrency limit.
 const SLOW_RENDER_THRESHOLD: Duration = Duration::from_secs(60);
 
-/// The progress of applying a role (application) on this node, as shown to the operator.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, serde_derive::Serialize, serde_derive::Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum RoleRenderPhase {
-    /// The role is waiting to be rendered.
-    Waiting,
-    /// The role is being rendered or removed.
-    Working,
-    /// The role (application) is applied on this node as the schedule requires.
-    Applied,
-    /// The last attempt failed and will be retried.
-    Failed,
-}
 
 /// The state that the render queue tracks for one role (application).
 #[derive(Debug, Clone, Default)]

@@ -9,6 +9,7 @@
 use cluster::http::{HttpRequest, HttpResponse};
 use cluster::{ClockReading, auth, read_access};
 use serde_json::{Map, Value, json};
+use verwalter_model::api::NodeStatus;
 use verwalter_model::error_subject::FailingDaemonComponent;
 use verwalter_model::schedule::ClusterSchedule;
 
@@ -169,19 +170,13 @@ pub fn may_read_full_schedule(
 }
 
 /// Redacts the status for clients with only the read token. Failures stay visible, but their messages are replaced.
-pub fn redacted_status(mut redacted_status: Value) -> Value {
-    let redact = |text: Option<&mut Value>| {
-        if let Some(text) = text.filter(|text| text.is_string()) {
-            *text = REDACTED_MESSAGE.into();
-        }
-    };
-    for subject in SENSITIVE_ERRORS.map(FailingDaemonComponent::name) {
-        redact(redacted_status["errors"].get_mut(subject));
+pub fn redact_status(status: &mut NodeStatus) {
+    let subjects = SENSITIVE_ERRORS.map(FailingDaemonComponent::name);
+    let errors = status.errors.iter_mut().filter(|(subject, _)| subjects.contains(&subject.as_str()));
+    let role_errors = status.own_roles.iter_mut().filter_map(|role| role.error.as_mut());
+    for text in errors.map(|(_, text)| text).chain(role_errors) {
+        *text = REDACTED_MESSAGE.into();
     }
-    for role in redacted_status["own_roles"].as_array_mut().into_iter().flatten() {
-        redact(role.get_mut("error"));
-    }
-    redacted_status
 }
 
 /// Returns the part of `schedule` that clients with only the read token may read, together with the schedule's

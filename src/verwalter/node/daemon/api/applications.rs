@@ -10,6 +10,7 @@ use cluster::ClockReading;
 use cluster::status_errors::APPLICATION_SUBJECT_PREFIX;
 use common::application::process::PROCESSES_VARIABLE;
 use serde_json::{Map, Value, json};
+use verwalter_model::schedule::roles;
 use verwalter_model::application::health::ApplicationState;
 use verwalter_model::application::status::{ApplicationStatus, has_application_state};
 use verwalter_model::application::summary::{ApplicationSummary, describe_failing_service};
@@ -212,13 +213,7 @@ fn describe_nodes(
     application: &str,
     reports: &InstancesByNode,
 ) -> Map<String, Value> {
-    let nodes = schedule
-        .get("nodes")
-        .and_then(Value::as_object)
-        .into_iter()
-        .flatten();
-    let described = nodes.filter_map(|(node, variables)| {
-        let role = variables["roles"].get(application)?;
+    let described = roles::placements(schedule, application).map(|(node, role)| {
         let services = role["daemons"].as_object().into_iter().flatten();
         let scheduled = services.map(|(name, service)| (name.clone(), service["instances"].clone()));
         let instances = reports
@@ -228,9 +223,9 @@ fn describe_nodes(
             "version": role["version"],
             "scheduled": Map::from_iter(scheduled),
             "instances": instances,
-            "is_drained": schedule.get("drained").is_some_and(|drained| drained.get(node).is_some()),
+            "is_drained": roles::drain_record(schedule, node).is_some(),
         });
-        Some((node.clone(), description))
+        (node.clone(), description)
     });
     described.collect()
 }

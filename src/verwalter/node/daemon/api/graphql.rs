@@ -11,6 +11,7 @@ use common::daemon::usage::CpuMemoryIoMonitor;
 use serde_json::{Value, json};
 use sys::time::{MonotonicTime, UnixTime};
 use verwalter_decisions::schedule_exchange::ScheduleReplicationStatus;
+use verwalter_model::api::ClusterNode;
 use verwalter_model::schedule::ClusterSchedule;
 
 use super::{access, status};
@@ -78,52 +79,51 @@ impl GraphqlFieldResolver for GraphqlStatusSnapshot {
 /// Returns the GraphQL `status` object, without the fields that are large or expensive to measure.
 fn status(daemon: &VerwalterDaemon, now: ClockReading) -> Value {
     let all = status::node_status(daemon, now);
-    let election = &all["election_state"];
+    let election = daemon.network.status();
     let fetch = match daemon.network.exchange().state() {
         ScheduleReplicationStatus::Unstable => "UNSTABLE",
         ScheduleReplicationStatus::StableLeader => "STABLE_LEADER",
         ScheduleReplicationStatus::Prefetching => "PREFETCHING",
         ScheduleReplicationStatus::Replicating { .. } => "REPLICATING",
     };
-    let mut leader = all["leader"].clone();
+    let mut leader = json!(all.leader);
     if leader.is_object() {
-        leader["debugForced"] = json!(election["is_leader"] == true && daemon.options.force_leader);
+        leader["debugForced"] = json!(election.is_leader && daemon.options.force_leader);
     }
     json!({
-        "version": all["version"].as_str().unwrap_or_default().trim_start_matches('v'),
-        "id": all["id"],
-        "name": all["name"],
-        "hostname": all["hostname"],
+        "version": all.version.trim_start_matches('v'),
+        "id": all.id,
+        "name": all.name,
+        "hostname": all.hostname,
         "defaultFrontend": daemon.options.frontend.as_deref().unwrap_or(BUILTIN_FRONTEND),
-        "roles": { "number": all["roles"], "failed": all["failed_roles"] },
+        "roles": { "number": all.roles, "failed": all.failed_roles },
         "peers": {
-            "number": all["peers"],
+            "number": all.peers,
             "errorneous": peers_with_errors(status::peers(daemon, now)),
-            "timestamp": all["peers_timestamp"],
+            "timestamp": all.peers_timestamp,
         },
         "election": {
-            "isLeader": election["is_leader"],
-            "isStable": election["is_stable"],
-            "promoting": election["promoting"],
-            "numVotesForMe": election["num_votes_for_me"],
-            "neededVotes": election["needed_votes"],
-            "epoch": election["epoch"],
-            "deadline": election["deadline"],
-            "lastStableTimestamp": election["last_stable_timestamp"],
+            "isLeader": election.is_leader,
+            "isStable": election.is_stable,
+            "promoting": election.promoting,
+            "numVotesForMe": election.num_votes_for_me,
+            "neededVotes": election.needed_votes,
+            "epoch": election.epoch,
+            "deadline": now.to_wall_time(election.deadline),
+            "lastStableTimestamp": all.last_stable_timestamp,
         },
         "fetch": { "state": fetch },
-        "numErrors": all["num_errors"],
+        "numErrors": all.num_errors,
         "leader": leader,
-        "scheduleStatus": all["schedule_status"],
+        "scheduleStatus": all.schedule_status,
     })
 }
 
 /// Returns the peers that report errors, sorted by name.
-fn peers_with_errors(peers: Value) -> Vec<Value> {
-    let all = peers.as_array().cloned().unwrap_or_default().into_iter();
-    let mut failing: Vec<Value> = all.filter(|peer| peer["errors"].as_u64() > Some(0)).collect();
-    failing.sort_by_key(|peer| peer["name"].as_str().map(str::to_string));
-    failing
+fn peers_with_errors(mut peers: Vec<ClusterNode>) -> Vec<ClusterNode> {
+    peers.retain(|peer| peer.errors > 0);
+    peers.sort_by_key(|peer| peer.name.clone());
+    peers
 }
 
 /// Returns the snapshot of the daemon's state that is sent to all GraphQL subscribers.
@@ -170,9 +170,8 @@ mod tests {
 
     #[test]
     fn peers_with_errors_are_sorted_by_name() {
-        let peer = |name: &str, errors: u64| json!({ "name": name, "errors": errors });
-        let names = |all: Vec<Value>| all.iter().map(|peer| peer["name"].clone()).collect::<Vec<_>>();
-        let found = peers_with_errors(json!([peer("c", 1), peer("b", 0), peer("a", 2)]));
-        assert_eq!(names(found), ["a", "c"]);
+        let peer = |name: &str, errors| ClusterNode { name: name.into(), errors, ..ClusterNode::default() };
+        let found = peers_with_errors(vec![peer("c", 1), peer("b", 0), peer("a", 2)]);
+        assert_eq!(Vec::from_iter(found.iter().map(|peer| &peer.name)), ["a", "c"]);
     }
 }

@@ -134,16 +134,7 @@ fn respond(
         return Ok(Some(graphql::SCHEMA.respond(request, &snapshot)));
     }
     access::authorize(daemon, request, *matched.handler, now)?;
-    match route_value(daemon, *matched.handler, now)? {
-        Some(value)
-            if *matched.handler == VerwalterEndpoint::Status
-                && access::check_secret_access(daemon, request, now).is_err() =>
-        {
-            Ok(Some(HttpResponse::formatted(
-                &access::redacted_status(value),
-                matched.extension,
-            )))
-        }
+    match route_value(daemon, request, *matched.handler, now)? {
         Some(value) => Ok(Some(HttpResponse::formatted(&value, matched.extension))),
         None => dispatch(daemon, client, request, &matched, now),
     }
@@ -350,13 +341,20 @@ fn custom_frontend(daemon: &VerwalterDaemon, request: &HttpRequest, has_route: b
 /// output format. Returns `None` for all other routes.
 fn route_value(
     daemon: &VerwalterDaemon,
+    request: &HttpRequest,
     route: VerwalterEndpoint,
     now: ClockReading,
 ) -> Result<Option<Value>, HttpResponse> {
     let scheduler = daemon.scheduling.scheduler();
     Ok(Some(match route {
-        VerwalterEndpoint::Status => status::node_status(daemon, now),
-        VerwalterEndpoint::Peers => status::peers(daemon, now),
+        VerwalterEndpoint::Status => {
+            let mut status = status::node_status(daemon, now);
+            if access::check_secret_access(daemon, request, now).is_err() {
+                access::redact_status(&mut status);
+            }
+            json!(status)
+        }
+        VerwalterEndpoint::Peers => json!(status::peers(daemon, now)),
         VerwalterEndpoint::Members => {
             let list =
                 SignedMemberList::load(&daemon.options.storage).map_err(|e| HttpResponse::error(500, &e))?;
@@ -380,7 +378,7 @@ fn route_value(
             let schedule = latest_schedule(daemon)?;
             json!(daemon.active_schedule.roles(schedule))
         }
-        VerwalterEndpoint::Images => daemon.distribution.images_json(),
+        VerwalterEndpoint::Images => json!(daemon.distribution.deployed_images()),
         VerwalterEndpoint::Audit => json!(audit::read(&daemon.options.storage)),
         VerwalterEndpoint::Events => json!(daemon.history.all()),
         VerwalterEndpoint::Files => {

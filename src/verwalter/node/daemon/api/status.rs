@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use sys::time;
 use verwalter_decisions::election::ElectionStatus;
 use verwalter_decisions::schedule_exchange::{ScheduleReplicationStateMachine, ScheduleReplicationStatus};
+use verwalter_model::api::{ClusterLeader, ClusterNode, NodeStatus, PeerDetails, SchedulerMetrics};
 use verwalter_model::application::status;
 use verwalter_model::schedule::roles;
 use verwalter_model::schedule::rollout::RoleRolloutProgress;
@@ -55,55 +56,53 @@ pub fn status_errors(daemon: &VerwalterDaemon, now: ClockReading) -> BTreeMap<St
     errors
 }
 
-/// Returns the response of `/v1/status`. Times are in milliseconds since the Unix epoch.
-pub fn node_status(daemon: &VerwalterDaemon, now: ClockReading) -> Value {
+/// Returns the response of `/v1/status`.
+pub fn node_status(daemon: &VerwalterDaemon, now: ClockReading) -> NodeStatus {
     let (options, network, active_schedule) = (&daemon.options, &daemon.network, &daemon.active_schedule);
     let election = network.status();
     let exchange = network.exchange();
     let last = exchange.last().map(|schedule| schedule.data());
     let errors = status_errors(daemon, now);
-    let problems: BTreeMap<String, String> = last.into_iter().flat_map(roles::problems).collect();
-    let health_problems = daemon.instances.problems();
-    let failed = active_schedule.failed();
+    let failed_roles = Vec::from_iter(active_schedule.failed().into_iter().map(String::from));
     let counts = daemon.scheduling.scheduler().stats();
-    json!({
-        "version": VERSION,
-        "id": options.id,
-        "name": options.name,
-        "hostname": options.hostname,
-        "zone": options.zone,
-        "architecture": network.facts(options.id).architecture,
-        "cantal_port": options.cantal.port(),
-        "started": daemon.started.wall,
-        "peers": network.peers().len(),
-        "peers_timestamp": daemon.cantal.as_ref().ok(),
-        "leader": leader(daemon, &election),
-        "minority": election.minority,
-        "partition": election.partition,
-        "roles": last.map_or(0, |data| roles::names(data).len()),
-        "last_stable_timestamp": election.last_stable_timestamp.map(|at| now.to_wall_time(at)),
-        "num_errors": errors.len() + failed.len(),
-        "errors": errors,
-        "warnings": warnings(daemon, now),
-        "monitoring_gaps": network.monitoring_gaps(),
-        "failed_roles": failed,
-        "own_roles": active_schedule.status(now.monotonic),
-        "applications": applications::summaries(daemon),
-        "problems": problems,
-        "troubles": health_problems,
-        "instances": daemon.instances.local_instances(),
-        "debug_force_leader": options.force_leader,
-        "has_key": !options.keys.all().is_empty(),
-        "metrics": {
-            "scheduling_time": time::millis(counts.last_duration),
-            "scheduler_succeeded": counts.succeeded,
-            "scheduler_failed": counts.failed,
+    NodeStatus {
+        version: VERSION.into(),
+        id: options.id.to_string(),
+        name: options.name.clone(),
+        hostname: options.hostname.clone(),
+        zone: options.zone.clone(),
+        architecture: network.facts(options.id).architecture,
+        cantal_port: options.cantal.port(),
+        started: daemon.started.wall,
+        peers: network.peers().len(),
+        peers_timestamp: daemon.cantal.as_ref().ok().copied(),
+        leader: leader(daemon, &election),
+        minority: election.minority,
+        partition: election.partition,
+        roles: last.map_or(0, |data| roles::names(data).len()),
+        last_stable_timestamp: election.last_stable_timestamp.map(|at| now.to_wall_time(at)),
+        num_errors: errors.len() + failed_roles.len(),
+        errors,
+        warnings: warnings(daemon, now),
+        monitoring_gaps: network.monitoring_gaps(),
+        failed_roles,
+        own_roles: active_schedule.status(now.monotonic),
+        applications: applications::summaries(daemon),
+        problems: last.into_iter().flat_map(roles::problems).collect(),
+        health_problems: daemon.instances.problems().to_vec(),
+        instances: daemon.instances.local_instances().clone(),
+        debug_force_leader: options.force_leader,
+        has_key: !options.keys.all().is_empty(),
+        metrics: SchedulerMetrics {
+            scheduling_time: time::millis(counts.last_duration),
+            scheduler_succeeded: counts.succeeded,
+            scheduler_failed: counts.failed,
         },
-        "fetch_state": exchange.state(),
-        "election_state": self::election(&election, now),
-        "schedule_id": exchange.stable().map(|schedule| &schedule.stamp().hash),
-        "schedule_status": schedule_status(&election, exchange),
-    })
+        fetch_state: json!(exchange.state()),
+        election_state: self::election(&election, now),
+        schedule_id: exchange.stable().map(|schedule| schedule.stamp().hash.clone()),
+        schedule_status: schedule_status(&election, exchange).into(),
+    }
 }
 
 fn unconfigured_warning(daemon: &VerwalterDaemon) -> Option<String> {
@@ -117,7 +116,7 @@ fn unconfigured_warning(daemon: &VerwalterDaemon) -> Option<String> {
 
 /// Returns the warnings for `/v1/status`, indexed by topic. A warning describes a limitation or risk that
 /// does not stop the node from working.
-fn warnings(daemon: &VerwalterDaemon, now: ClockReading) -> BTreeMap<&'static str, String> {
+fn warnings(daemon: &VerwalterDaemon, now: ClockReading) -> BTreeMap<String, String> {
     let all = [
         ("election", daemon.network.election_progress(now.monotonic)),
         (
@@ -144,7 +143,7 @@ fn warnings(daemon: &VerwalterDaemon, now: ClockReading) -> BTreeMap<&'static st
         ("network", public_address_warning(daemon.network.peers())),
     ];
     all.into_iter()
-        .filter_map(|(subject, message)| Some((subject, message?)))
+        .filter_map(|(subject, message)| Some((subject.into(), message?)))
         .collect()
 }
 
@@ -208,26 +207,26 @@ pub fn election(status: &ElectionStatus, now: ClockReading) -> Value {
     value
 }
 
-fn leader(daemon: &VerwalterDaemon, status: &ElectionStatus) -> Value {
+fn leader(daemon: &VerwalterDaemon, status: &ElectionStatus) -> Option<ClusterLeader> {
     let exchange = daemon.network.exchange();
     if status.is_leader {
-        let (options, stable) = (&daemon.options, exchange.stable());
-        let hash = stable.map(|schedule| &schedule.stamp().hash);
-        return json!({
-            "id": options.id, "name": options.name, "hostname": options.hostname, "addr": null, "schedule": hash,
+        return Some(ClusterLeader {
+            id: daemon.options.id.to_string(),
+            name: Some(daemon.options.name.clone()),
+            hostname: Some(daemon.options.hostname.clone()),
+            addr: None,
+            schedule: exchange.stable().map(|schedule| schedule.stamp().hash.clone()),
         });
     }
-    let Some(id) = status.leader else {
-        return Value::Null;
-    };
+    let id = status.leader?;
     let peer = daemon.network.peers().get(&id);
-    let report = exchange.report(id).and_then(|report| report.schedule.as_ref());
-    json!({
-        "id": id,
-        "name": peer.map(|peer| &peer.name),
-        "hostname": peer.map(|peer| &peer.hostname),
-        "addr": daemon.network.address(id),
-        "schedule": report.map(|stamp| &stamp.hash),
+    let stamp = exchange.report(id).and_then(|report| report.schedule.as_ref());
+    Some(ClusterLeader {
+        id: id.to_string(),
+        name: peer.map(|peer| peer.name.clone()),
+        hostname: peer.map(|peer| peer.hostname.clone()),
+        addr: daemon.network.address(id),
+        schedule: stamp.map(|stamp| stamp.hash.clone()),
     })
 }
 
@@ -244,29 +243,33 @@ fn schedule_status(status: &ElectionStatus, exchange: &ScheduleReplicationStateM
     }
 }
 
-/// Returns the response of `/v1/peers`. Only the leader fills in `alive` and `since`.
-pub fn peers(daemon: &VerwalterDaemon, now: ClockReading) -> Value {
+/// Returns the response of `/v1/peers`.
+pub fn peers(daemon: &VerwalterDaemon, now: ClockReading) -> Vec<ClusterNode> {
     let network = &daemon.network;
     let is_leader = network.status().is_leader;
     let members = network.election().members();
     let peer = |member: &verwalter_decisions::election::ElectionMember| {
         let peer = network.peers().get(&member.id)?;
         let report = network.exchange().report(member.id);
-        Some(json!({
-            "id": member.id,
-            "primary_addr": network.address(member.id),
-            "name": peer.name,
-            "hostname": peer.hostname,
-            "zone": network.facts(member.id).zone,
-            "architecture": network.facts(member.id).architecture,
-            "known_since": peer.known_since,
-            "last_report_direct": peer.last_report_direct,
-            "errors": report.map_or(0, |report| report.errors),
-            "applied": report.is_some_and(|report| report.applied),
-            "schedule": report.and_then(|report| report.schedule.as_ref()),
-            "alive": is_leader.then_some(member.is_up),
-            "since": is_leader.then(|| now.to_wall_time(member.since)),
-        }))
+        let facts = network.facts(member.id);
+        Some(ClusterNode {
+            name: peer.name.clone(),
+            hostname: peer.hostname.clone(),
+            primary_addr: network.address(member.id),
+            alive: is_leader.then_some(member.is_up),
+            since: is_leader.then(|| now.to_wall_time(member.since)),
+            errors: report.map_or(0, |report| report.errors as usize),
+            is_leader: false,
+            details: Some(PeerDetails {
+                id: member.id.to_string(),
+                zone: facts.zone,
+                architecture: facts.architecture,
+                known_since: peer.known_since,
+                last_report_direct: peer.last_report_direct,
+                applied: report.is_some_and(|report| report.applied),
+                schedule: report.and_then(|report| report.schedule.clone()),
+            }),
+        })
     };
     members.iter().filter_map(peer).collect()
 }

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use sys::time::{MonotonicTime, UnixTime};
+use verwalter_model::api::{RoleRenderPhase, RoleStatus};
 use verwalter_model::distribution::ipc::ConfigActivationReport;
 
 use super::active_schedule::ActiveScheduleManager;
-use crate::apply::{RenderState, RoleStatus};
 use crate::daemon::membership::network::ClusterProtocolDriver;
 use crate::daemon::scheduling::SchedulerDriver;
 
@@ -158,20 +158,20 @@ impl ConfigActivationTracker {
         let role = &status.role;
         let error = first_line(status.error.as_deref().unwrap_or_default());
         match (status.state, &status.awaits_image) {
-            (RenderState::Applied, None) => {}
-            (RenderState::Applied, Some(image)) => report
+            (RoleRenderPhase::Applied, None) => {}
+            (RoleRenderPhase::Applied, Some(image)) => report
                 .warnings
                 .push(format!("role {role} is waiting for the image {image}")),
-            (RenderState::Failed, _) if status.failures < FAILURES_TO_REPORT => report.is_pending = true,
-            (RenderState::Failed, _) if status.is_leaving => report
+            (RoleRenderPhase::Failed, _) if status.failures < FAILURES_TO_REPORT => report.is_pending = true,
+            (RoleRenderPhase::Failed, _) if status.is_leaving => report
                 .failures
                 .push(format!("cannot remove role {role}: {error}")),
-            (RenderState::Failed, _) if self.already_failing.contains(role) => {
+            (RoleRenderPhase::Failed, _) if self.already_failing.contains(role) => {
                 report
                     .warnings
                     .push(format!("role {role} was already failing: {error}"));
             }
-            (RenderState::Failed, _) => {
+            (RoleRenderPhase::Failed, _) => {
                 self.broken_roles.insert(role.clone());
                 report.failures.push(format!("role {role} fails: {error}"));
             }
@@ -199,7 +199,7 @@ mod tests {
         for role in ["new", "old"] {
             let status = RoleStatus {
                 role: role.into(),
-                state: RenderState::Failed,
+                state: RoleRenderPhase::Failed,
                 is_leaving: false,
                 error: Some("x".into()),
                 since: UnixTime::ZERO,

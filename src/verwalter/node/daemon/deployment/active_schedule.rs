@@ -11,12 +11,13 @@ use serde_json::Value;
 use sys::calendar::UtcDateTime;
 use sys::poller::EpollPoller;
 use sys::time::MonotonicTime;
+use verwalter_model::api::RoleStatus;
 use verwalter_model::instances::roles::{PartiallyAppliedSchedule, RoleApplyProgress};
 use verwalter_model::schedule::{ClusterSchedule, ScheduleIdentityStamp, roles};
 
 use super::query_module::{WasmQueryAssignedRoles, WasmQueryModule, WasmQueryResult};
 use crate::apply::{
-    RendererLaunchMethod, RoleStatus, RoleTemplateVariables, ScheduleApplier, ScheduleApplierSettings,
+    RendererLaunchMethod, RoleTemplateVariables, ScheduleApplier, ScheduleApplierSettings,
 };
 use crate::daemon::flags::VerwalterDaemonOptions;
 use crate::schedule_store::{backup, disk};

@@ -19,6 +19,7 @@ use serde_json::{Map, Value, json};
 use sys::poller::{EpollInterest, EpollPoller};
 use sys::process::{ChildProcess, ChildWaitOptions, ProcessSpawnOptions, spawn, wait};
 use sys::time::{MonotonicTime, UnixTime};
+use verwalter_model::api::{DeployedImage, DeployedImages, RoleRenderPhase};
 use verwalter_model::application::variables::{APPLICATION_TEMPLATE, NETWORK_ROLE};
 use verwalter_model::distribution::accept::{ACCEPT_FILE, DeployAcceptanceRules};
 use verwalter_model::distribution::ipc::{
@@ -33,7 +34,6 @@ use verwalter_model::schedule::rollout::RoleRolloutProgress;
 
 use super::activation::{ConfigActivationTracker, RoleFailureTimes};
 use super::active_schedule::ActiveScheduleManager;
-use crate::apply::RenderState;
 use crate::daemon::flags::VerwalterDaemonOptions;
 use crate::daemon::health::instances::InstanceHealthTracker;
 use crate::daemon::membership::network::ClusterProtocolDriver;
@@ -292,17 +292,16 @@ impl ImageDistributionSupervisor {
         &self.report.images
     }
 
-    /// Returns the response for `/v1/images`. For each image, the response lists the nodes that have it, the
-    /// release that it came from, and the reason why this node retains it.
-    pub fn images_json(&self) -> Value {
-        let entries = self.report.notes.iter().map(|(name, details)| {
-            let nodes = self.report.images.get(name);
-            (
-                name.clone(),
-                json!({ "machines": nodes, "version": details.version, "by": details.by, "kept": details.retention }),
-            )
+    /// Returns the response for `/v1/images`.
+    pub fn deployed_images(&self) -> DeployedImages {
+        let images = self.report.notes.iter().map(|(name, details)| {
+            let image = DeployedImage {
+                nodes: self.report.images.get(name).cloned(),
+                details: details.clone(),
+            };
+            (name.clone(), image)
         });
-        entries.collect()
+        images.collect()
     }
 
     /// Returns the fraction of each image that each node has, indexed by image name and node name. Returns
@@ -508,7 +507,7 @@ fn proxy_status(
 fn role_state(
     role: &str,
     application: Option<&Map<String, Value>>,
-    rendering: RenderState,
+    rendering: RoleRenderPhase,
     error: Option<String>,
     instances: &InstancesByRole,
 ) -> RoleHealthLevel {
@@ -527,7 +526,7 @@ fn role_state(
     let lacks_instances = role_instances.clone().next().is_none()
         && scheduled.any(|service| service["instances"].as_u64() > Some(0));
     match (rendering, problem, error) {
-        (RenderState::Applied, Some(problem), _) | (_, Some(problem), Some(_)) => {
+        (RoleRenderPhase::Applied, Some(problem), _) | (_, Some(problem), Some(_)) => {
             let mut reason = format!("{role}/{} {}", problem.daemon, problem.text);
             let success = Some(ReportedInstanceExitCause::Reported(InstanceExitCause::Code(0)));
             let failing = instances
@@ -552,7 +551,7 @@ fn role_state(
         (_, None, Some(error)) => {
             RoleHealthLevel::Failing(error.lines().take(MAX_ERROR_LINES).map(String::from).collect())
         }
-        (RenderState::Applied, ..)
+        (RoleRenderPhase::Applied, ..)
             if !lacks_instances && role_instances.all(|instance| instance.is_ready()) =>
         {
             RoleHealthLevel::Running
@@ -627,7 +626,7 @@ mod tests {
             let state = role_state(
                 "shop",
                 variables.as_object(),
-                RenderState::Applied,
+                RoleRenderPhase::Applied,
                 None,
                 &InstancesByRole::new(),
             );
@@ -655,7 +654,7 @@ mod tests {
             match role_state(
                 "shop",
                 Some(&Map::new()),
-                RenderState::Applied,
+                RoleRenderPhase::Applied,
                 error.map(String::from),
                 &instances,
             ) {

@@ -1,6 +1,7 @@
 //! Compares the instances that the schedule assigns to this node with those that lithos reports.
 
 use serde_json::{Map, Value};
+use verwalter_model::schedule::roles::on_node;
 use verwalter_model::instances::InstancesByRole;
 use verwalter_model::instances::state::ReportedInstancePhase;
 
@@ -15,9 +16,6 @@ pub fn roles<'a>(
     reported: &InstancesByRole,
     has_sandbox: impl Fn(&str) -> bool,
 ) -> Vec<&'a str> {
-    let roles = schedule
-        .get("nodes")
-        .and_then(|nodes| nodes[node]["roles"].as_object());
     let wants_instances = |role: &Value| {
         let mut daemons = role["daemons"].as_object().into_iter().flat_map(Map::values);
         daemons.any(|daemon| daemon["instances"].as_u64() > Some(0))
@@ -31,9 +29,7 @@ pub fn roles<'a>(
             .flatten()
             .any(|instance| instance.state != ReportedInstancePhase::Unknown)
     };
-    roles
-        .into_iter()
-        .flatten()
+    on_node(schedule, node)
         .filter(|(name, role)| wants_instances(role) && !is_supervised(name) && has_sandbox(name))
         .map(|(name, _)| name.as_str())
         .collect()

@@ -8,9 +8,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use cluster::http::{HttpMethod, OutgoingHttpRequest};
-use serde_derive::Deserialize;
-use serde_json::Value;
 use sys::time::MonotonicTime;
+use verwalter_model::api::{DaemonResource, NodeStatus};
 use verwalter_model::instances::ClusterProblem;
 use verwalter_model::remote::source_address;
 
@@ -32,12 +31,6 @@ pub struct NodeIsolationProbe {
     diagnosis: Option<(String, MonotonicTime)>,
 }
 
-#[derive(Deserialize)]
-struct IsolationProbeResponse {
-    leader: Value,
-    #[serde(default)]
-    troubles: Vec<ClusterProblem>,
-}
 
 impl NodeIsolationProbe {
     /// Returns the next `/v1/status` request that diagnoses why this node is isolated, with the address of
@@ -62,7 +55,7 @@ impl NodeIsolationProbe {
             .find_map(|peer| peer.address)?;
         Some((
             address,
-            OutgoingHttpRequest::new(HttpMethod::Get, address, "/v1/status"),
+            OutgoingHttpRequest::new(HttpMethod::Get, address, NodeStatus::PATH),
         ))
     }
 
@@ -88,17 +81,15 @@ impl NodeIsolationProbe {
     }
 }
 
-fn diagnose(status: &IsolationProbeResponse, peer: SocketAddr, local_ip: Option<IpAddr>) -> Option<String> {
+fn diagnose(status: &NodeStatus, peer: SocketAddr, local_ip: Option<IpAddr>) -> Option<String> {
     let is_about_this_node = |problem: &&ClusterProblem| local_ip.is_some() && problem.address == local_ip;
-    if let Some(ClusterProblem { node, .. }) = status.troubles.iter().find(is_about_this_node) {
+    if let Some(ClusterProblem { node, .. }) = status.health_problems.iter().find(is_about_this_node) {
         return Some(format!(
             "this node has the same machine ID as {node:.64} and is excluded from the cluster; give it its \
              own /etc/machine-id and restart it"
         ));
     }
-    if !status.leader.is_object() {
-        return None;
-    }
+    status.leader.as_ref()?;
     Some(format!(
         "{} has a leader, but no election packets arrive from that node; open UDP port {} in both \
         directions, and check that /etc/orchestration.key and the cluster name match",
@@ -109,7 +100,7 @@ fn diagnose(status: &IsolationProbeResponse, peer: SocketAddr, local_ip: Option<
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
 

@@ -15,6 +15,8 @@ use serde::Deserialize as _;
 use serde_derive::Deserialize;
 use serde_json::{Map, Value};
 use sys::fs::space;
+use verwalter_model::schedule::roles::placements;
+use verwalter_model::schedule::ScheduleEnvelope;
 use verwalter_model::application::output_log;
 use verwalter_model::application::status::ApplicationStatus;
 use verwalter_model::application::variables::ApplicationRoleVariables;
@@ -51,30 +53,22 @@ struct ScheduledApplicationState {
 
 impl ScheduledApplicationState {
     fn read(path: &Path, application: &str) -> Result<ScheduledApplicationState, String> {
-        #[derive(Deserialize)]
-        struct SavedScheduleData {
-            data: Map<String, Value>,
-        }
         let explain = |problem: String| {
             format!(
                 "cannot read the schedule {}: {problem}; see `verwalter status`",
                 path.display()
             )
         };
-        let SavedScheduleData { data } = match fs::read(path) {
+        let ScheduleEnvelope { data, .. } = match fs::read(path) {
             Ok(bytes) => serde_json::from_slice(&bytes).map_err(|e| explain(e.to_string()))?,
             Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(ScheduledApplicationState::default()),
             Err(e) => return Err(explain(e.to_string())),
         };
         let mut roles = BTreeMap::new();
-        for (node, variables) in data.get("nodes").and_then(Value::as_object).into_iter().flatten() {
-            if let Some(role) = variables["roles"].get(application) {
-                let role = ApplicationRoleVariables::deserialize(role);
-                roles.insert(
-                    node.clone(),
-                    role.map_err(|e| explain(format!("role {application} on {node}: {e}")))?,
-                );
-            }
+        for (node, role) in placements(&data, application) {
+            let role = ApplicationRoleVariables::deserialize(role);
+            let role = role.map_err(|e| explain(format!("role {application} on {node}: {e}")))?;
+            roles.insert(node.clone(), role);
         }
         let rollout = RoleRolloutProgress::for_role(&data, application)?;
         Ok(ScheduledApplicationState {
