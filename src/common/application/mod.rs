@@ -3,7 +3,10 @@
 
 pub mod activity;
 pub mod cluster_settings;
+pub mod command_data;
+pub mod command_line;
 pub mod data_store;
+pub mod deploy_arguments;
 pub mod job_schedule;
 pub mod process;
 pub mod pulled_images;

@@ -20,6 +20,7 @@ pub const WORK_DIR: CliOption = option(&["-w", "--workdir"], "DIR")
 options! {
     #![to_args]
 
+    #[derive(Default)]
     pub struct OverrideOptions {
         user: Option<String> = USER,
         environ: Vec<String> = ENV,

@@ -19,7 +19,7 @@ pub const RUNNABLE: ShellCompletionKind = ShellCompletionKind::Dynamic("containe
 /// Completes the name of a command, service group or service.
 pub const RUNNING: ShellCompletionKind = ShellCompletionKind::Dynamic("group or child");
 /// Completes the name of a service.
-pub const SERVICES: ShellCompletionKind = ShellCompletionKind::Dynamic("service");
+pub const SERVICES: ShellCompletionKind = common::application::command_line::SERVICE_NAMES;
 /// Completes the name of a project command or built-in command.
 pub const COMMANDS: ShellCompletionKind = ShellCompletionKind::Dynamic("command");
 

@@ -6,8 +6,6 @@ use common::cli::output::print_line;
 use crate::cluster_directory::apply::OwnedCluster;
 use crate::cluster_directory::clusters;
 
-pub const APPLICATIONS: ShellCompletionKind =
-    ShellCompletionKind::OutputOf("verwalter --complete applications");
 pub const NODES: ShellCompletionKind = ShellCompletionKind::OutputOf("verwalter --complete nodes");
 
 /// Implements `verwalter --complete KIND`.

@@ -6,7 +6,6 @@ use std::path::Path;
 use std::time::Duration;
 use std::{env, io};
 
-use common::cli::ParsedArgs;
 use common::cli::output::print_stderr;
 use sys::deadline;
 use sys::fs::{FileLock, LockedTempDir, try_lock_file};
@@ -17,7 +16,7 @@ use verwalter_node::deployment_logs::external::ExternalLogDirs;
 use verwalter_node::deployment_logs::marker::DeploymentLogMarker;
 use verwalter_node::deployment_logs::{DeploymentLogStream, DeploymentLogWriter};
 use verwalter_node::render::builtin_steps::BuiltinRenderSteps;
-use verwalter_node::render::flags::{TOOL, VerwalterRenderFlag};
+use verwalter_node::render::flags::{RenderOptions, TOOL};
 use verwalter_node::render::input::RoleRenderParams;
 use verwalter_node::render::process::RenderCommandRunner;
 use verwalter_node::render::run::RoleRenderSession;
@@ -28,16 +27,16 @@ const ROLE_LOCK_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Runs `verwalter_render` and returns its exit code.
 pub fn main() -> i32 {
-    run_command(&TOOL, |parsed| {
-        render(&parsed)
+    run_command(&TOOL, |options| {
+        render(&options)
             .map_err(|error| CommandFailure::outcome(error.code, format!("Fatal error: {}", error.message)))
     })
 }
 
-fn render(parsed: &ParsedArgs<VerwalterRenderFlag>) -> Result<(), RoleRenderError> {
-    let input = RoleRenderParams::read(parsed)?;
+fn render(options: &RenderOptions) -> Result<(), RoleRenderError> {
+    let input = RoleRenderParams::read(options)?;
     let builtin = BuiltinTemplate::selected_by(&input.variables).filter(|_| !input.is_check);
-    let is_restore = parsed.has(VerwalterRenderFlag::RestoreNetwork);
+    let is_restore = options.restore_network;
     let external_log_dirs = if input.is_check || builtin.is_some() {
         ExternalLogDirs::default()
     } else {
@@ -81,11 +80,10 @@ fn render(parsed: &ParsedArgs<VerwalterRenderFlag>) -> Result<(), RoleRenderErro
         // The `--report` option means that the verwalter daemon started this process. The daemon checked the
         // log directory when it started. If the directory has disappeared since then, render without logs
         // instead of failing.
-        false if parsed.has(VerwalterRenderFlag::Report) => Ok(DeploymentLogWriter::open(&input.log_dir)
-            .unwrap_or_else(|e| {
-                run::warn_log_unwritable(&e);
-                DeploymentLogWriter::discard()
-            })),
+        false if options.report => Ok(DeploymentLogWriter::open(&input.log_dir).unwrap_or_else(|e| {
+            run::warn_log_unwritable(&e);
+            DeploymentLogWriter::discard()
+        })),
         false => DeploymentLogWriter::open(&input.log_dir),
     };
     let fail = |e: io::Error| RoleRenderError {
@@ -137,7 +135,7 @@ fn render(parsed: &ParsedArgs<VerwalterRenderFlag>) -> Result<(), RoleRenderErro
     }
     session.write_templates(&jobs)?;
     session.run(&jobs)?;
-    if parsed.has(VerwalterRenderFlag::Report) && !input.dry_run {
+    if options.report && !input.dry_run {
         // The role (application) is already applied, so a failure to print the list of written files is not
         // fatal. The only consequence is that the daemon cannot detect later changes to those files.
         report::print(session.written_files).unwrap_or_else(|e| {

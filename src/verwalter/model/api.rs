@@ -256,9 +256,15 @@ pub struct DeployedImage {
 }
 
 /// The response of `/v1/try_action`.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub struct ActionPreview {
+    /// The changes, sorted by node and role.
     pub changes: Vec<ScheduledRoleChange>,
-    #[serde(default)]
-    pub notes: Vec<String>,
+    /// The scheduler's own descriptions of its changes, taken from the `changes` field of the new schedule.
+    pub notes: Vec<Value>,
+    /// The scheduler's response to the action, if any.
+    pub answer: Option<Value>,
+    /// The output that the scheduler printed.
+    pub log: String,
 }

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use common::cli::output::{print, stdout_error};
-use common::cli::{CliProgramSpec, ParsedArgs};
+use common::cli::{CliOptions, CliProgramSpec};
 
 pub const EXIT_ERROR: i32 = 1;
 const EXIT_USAGE: i32 = 2;
@@ -112,12 +112,9 @@ pub fn print_json(value: &impl serde::Serialize) -> CommandResult {
 }
 
 /// Parses the command line, runs `command`, prints its failure and returns the exit code.
-pub fn run_command<K: Copy + PartialEq>(
-    program: &CliProgramSpec<K>,
-    command: impl FnOnce(ParsedArgs<K>) -> CommandResult,
-) -> i32 {
-    program.run(|parsed| -> Result<i32, std::convert::Infallible> {
-        let Err(failure) = command(parsed) else {
+pub fn run_command<T: CliOptions>(program: &CliProgramSpec, command: impl FnOnce(T) -> CommandResult) -> i32 {
+    program.main(|options| -> Result<i32, std::convert::Infallible> {
+        let Err(failure) = command(options) else {
             return Ok(0);
         };
         match failure.cause {

@@ -110,6 +110,10 @@ pub trait ToArgs {
     }
 }
 
+impl ToArgs for () {
+    fn write(&self, _: &mut fields::ArgumentWords) {}
+}
+
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __options {

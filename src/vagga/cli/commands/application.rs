@@ -1,262 +1,181 @@
 //! The commands that act on a deployed application, which `--on APP` selects. Except for `deploy` and
 //! `secret`, they replace vagga with `verwalter app`, and need no project.
 
-use std::path::Path;
+use std::collections::BTreeMap;
 
-use common::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
+pub(super) use common::application::command_line::JSON;
+use common::application::command_line::{
+    BackupOptions, BackupsOptions, CancelOptions, ListOptions, LogsOptions, PortForwardOptions,
+    RestartOptions, RollbackOptions, RunOptions, SetAsideOptions, StopOrStartOptions, TopOptions,
+};
+use common::cli::{CliOptions, PositionalArg, ToArgs, flag, options};
 use vagga_base::failure::exit;
 use vagga_deploy::deploy_file::{self, ApplicationDeployFile};
-use vagga_deploy::release;
+pub use vagga_deploy::release::PULL;
+use vagga_deploy::release::{self, DeployOptions};
 use vagga_deploy::verwalter::VerwalterInvocation;
 use vagga_project::config::ProjectCommandConfig;
 
 use super::{
-    BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
-    VaggaGlobalOptions, VaggaProject, backup, deploy, exec, flag, logs, names,
+    BuiltinCommand, Handler, ParsedVaggaArgs, VaggaError, VaggaGlobalOptions, VaggaProject, deploy, exec,
+    names, restore, top,
 };
+use crate::project;
 use crate::table::{CONTAINERS_ONLY, ENV, ENV_FILE, ISOLATE_NETWORK, RUN_MULTI, USE_ENV};
-use crate::{project, table};
 
-pub(super) const JSON: VaggaCliOptionSpec = flag(&["--json"], "Print JSON instead of a table");
+/// Declares a command that runs the subcommand of `verwalter app` with the same name and options.
+macro_rules! forwarded {
+    ($name:literal, $options:ty, $about:literal) => {
+        BuiltinCommand::of::<$options>(
+            $name,
+            $about,
+            &Handler::Standalone(|globals, options| forward($name, globals, options)),
+        )
+        .overridable()
+    };
+}
 
-pub(super) const fn optional(name: &'static str, help: &'static str) -> PositionalArg {
-    PositionalArg {
-        name,
-        arity: PositionalArgArity::Optional,
-        help,
-        completion: ShellCompletionKind::Nothing,
+pub(super) const DEPLOYED_SERVICE: PositionalArg = PortForwardOptions::POSITIONALS[0];
+
+const PS: BuiltinCommand = forwarded!(
+    "ps",
+    ListOptions,
+    "List the services and jobs of an application with their state"
+)
+.examples(&["vagga ps --on shop"]);
+
+const TOP: BuiltinCommand = forwarded!("top", TopOptions, "Show an application's requests and pages, and the CPU usage, memory, OOM kills and waits of its instances")
+    .examples(&["vagga top --on shop", "vagga top --on shop --since 30d", "vagga top --on shop --json worker"])
+    .details(top::COMMAND.details)
+    .uncommon();
+
+const STATS: BuiltinCommand = BuiltinCommand {
+    name: top::STATS.name,
+    examples: &["vagga stats --on shop --no-stream"],
+    ..TOP
+};
+
+options! {
+    struct RemoteLogsOptions {
+        logs: LogsOptions,
+        /// Do not color the prefixes
+        _no_color: bool = flag(&["--no-color"]),
     }
 }
 
-const fn service(name: &'static str, help: &'static str) -> PositionalArg {
-    PositionalArg {
-        completion: table::SERVICES,
-        ..optional(name, help)
-    }
-}
+const LOGS: BuiltinCommand = BuiltinCommand::of(
+    "logs",
+    "Show the output of an application's instances on all nodes",
+    // verwalter never colors its prefixes.
+    &Handler::Standalone(|globals, options: RemoteLogsOptions| forward("logs", globals, options.logs)),
+)
+.examples(&[
+    "vagga logs --on shop -f web",
+    "vagga logs --on shop --since 2h worker",
+    "vagga logs --on shop --since 2d --until 1d web @requests",
+    "vagga logs --on shop --no-log-prefix web | jq .",
+])
+.uncommon()
+.overridable();
 
-pub const RELEASES: BuiltinCommand = BuiltinCommand::new(
+pub const PORT_FORWARD: BuiltinCommand = forwarded!(
+    "port-forward",
+    PortForwardOptions,
+    "Connect a local port to a service of an application (needs --on)"
+)
+.examples(&["vagga port-forward --on shop db 15432:5432"]);
+
+const STOP: BuiltinCommand = forwarded!(
+    "stop",
+    StopOrStartOptions,
+    "Stop services, and keep their secrets, volumes and addresses"
+)
+.examples(&["vagga stop --on shop worker"]);
+
+pub const START: BuiltinCommand = forwarded!(
+    "start",
+    StopOrStartOptions,
+    "Start the stopped services of an application (needs --on)"
+)
+.examples(&["vagga start --on shop worker"]);
+
+const RESTART: BuiltinCommand = forwarded!(
+    "restart",
+    RestartOptions,
+    "Restart an application's instances with a rolling update"
+)
+.examples(&["vagga restart --on shop web"]);
+
+pub const RELEASES: BuiltinCommand = forwarded!(
     "releases",
-    "List the releases of an application (needs --on)",
-    BuiltinCommandHandler::Standalone(|globals, parsed| forward(&RELEASES, globals, parsed)),
+    ListOptions,
+    "List the releases of an application (needs --on)"
 )
 .examples(&["vagga releases --on shop"])
-.flags(&[JSON])
-.uncommon()
-.overridable();
+.uncommon();
 
-pub const ROLLBACK: BuiltinCommand = BuiltinCommand::new(
+pub const ROLLBACK: BuiltinCommand = forwarded!(
     "rollback",
-    "Roll an application back to an earlier release (needs --on)",
-    BuiltinCommandHandler::Standalone(|globals, parsed| forward(&ROLLBACK, globals, parsed)),
+    RollbackOptions,
+    "Roll an application back to an earlier release (needs --on)"
 )
 .examples(&["vagga rollback --on shop", "vagga rollback --on shop v11"])
-.flags(&[
-    WAIT,
-    DETACH_VOLUME,
-    flag(
-        &["--attach-volume"],
-        "Confirm that the rollback returns to this detached volume and its old data; may be repeated",
-    )
-    .takes("NAME"),
-    flag(
-        DOWNGRADE.names,
-        "Also restore the older images of databases and other data stores",
-    ),
-    flag(
-        &["--restore-secrets"],
-        "Also restore the earlier values of secrets that have been replaced",
-    ),
-    DRY_RUN,
-    PLAN_JSON,
-    VERBOSE,
-])
-.positionals(&[optional(
-    "version",
-    "Release to restore (default: the previous one)",
-)])
-.uncommon()
-.overridable();
+.uncommon();
 
-const WAIT: VaggaCliOptionSpec = flag(&["--wait"], "How long to wait for the rollout")
-    .takes("DURATION")
-    .once();
-
-const DETACH_VOLUME: VaggaCliOptionSpec = flag(
-    &["--detach-volume"],
-    "Confirm that the release detaches this volume, whose data stays on disk; may be repeated",
-)
-.takes("NAME");
-
-const DOWNGRADE: VaggaCliOptionSpec = flag(
-    &["--downgrade-data-stores"],
-    "Confirm that a database or another data store moves to an older image",
-);
-
-pub const PULL: VaggaCliOptionSpec = flag(
-    &["--pull"],
-    "Update registry images, including those in FROM, to the current images of their tags",
-);
-
-const FORCE_RECREATE: VaggaCliOptionSpec = flag(
-    &["--force-recreate"],
-    "Replace the instances even if nothing has changed, and discard their files outside volumes",
-);
-
-const DRY_RUN: VaggaCliOptionSpec = flag(&["--dry-run"], "Print the plan without changing the application");
-const VERBOSE: VaggaCliOptionSpec = flag(&["-v", "--verbose"], "Show every step and the complete plan");
-const PLAN_JSON: VaggaCliOptionSpec = flag(&["--json"], "With --dry-run, print the plan as JSON");
-
-pub const CANCEL: BuiltinCommand = BuiltinCommand::new(
+pub const CANCEL: BuiltinCommand = forwarded!(
     "cancel",
-    "Cancel the release in progress, or stop a running job (needs --on)",
-    BuiltinCommandHandler::Standalone(|globals, parsed| forward(&CANCEL, globals, parsed)),
+    CancelOptions,
+    "Cancel the release in progress, or stop a running job (needs --on)"
 )
-.examples(&["vagga cancel --on shop", "vagga cancel --on shop report"])
-.flags(&[WAIT])
-.positionals(&[optional("job", "Job or scheduled command to stop")])
-.overridable();
+.examples(&["vagga cancel --on shop", "vagga cancel --on shop report"]);
 
-const PS: BuiltinCommand = BuiltinCommand::new(
-    "ps",
-    "List the services and jobs of an application with their state",
-    BuiltinCommandHandler::Standalone(|globals, parsed| forward(&PS, globals, parsed)),
+pub const BACKUP: BuiltinCommand = forwarded!(
+    "backup",
+    BackupOptions,
+    "Back up the volumes of an application (needs --on)"
 )
-.examples(&["vagga ps --on shop"])
-.flags(&[JSON])
-.overridable();
+.examples(&["vagga backup --on shop"])
+.uncommon();
 
-const RESTART: BuiltinCommand = BuiltinCommand::new(
-    "restart",
-    "Restart an application's instances with a rolling update",
-    BuiltinCommandHandler::Standalone(|globals, parsed| forward(&RESTART, globals, parsed)),
+pub const BACKUPS: BuiltinCommand = forwarded!(
+    "backups",
+    BackupsOptions,
+    "List the backups of an application (needs --on)"
 )
-.examples(&["vagga restart --on shop web"])
-.flags(&[WAIT])
-.positionals(&[service("service", "Service to restart (default: all)")])
-.overridable();
-
-pub(super) const SERVICES: PositionalArg = PositionalArg {
-    arity: PositionalArgArity::Rest,
-    ..service("services", "Services (default: all)")
-};
-
-const STOP: BuiltinCommand = BuiltinCommand::new(
-    "stop",
-    "Stop services, and keep their secrets, volumes and addresses",
-    BuiltinCommandHandler::Standalone(|globals, parsed| forward(&STOP, globals, parsed)),
-)
-.examples(&["vagga stop --on shop worker"])
-.flags(&[WAIT])
-.positionals(&[SERVICES])
-.overridable();
-
-pub const START: BuiltinCommand = BuiltinCommand::new(
-    "start",
-    "Start the stopped services of an application (needs --on)",
-    BuiltinCommandHandler::Standalone(|globals, parsed| forward(&START, globals, parsed)),
-)
-.examples(&["vagga start --on shop worker"])
-.flags(&[WAIT])
-.positionals(&[SERVICES])
-.overridable();
-
-pub(super) const DEPLOYED_SERVICE: PositionalArg = PositionalArg {
-    arity: PositionalArgArity::Required,
-    ..service("service", "Service of the running release")
-};
-
-pub const PORT_FORWARD: BuiltinCommand = BuiltinCommand::new(
-    "port-forward",
-    "Connect a local port to a service of an application (needs --on)",
-    BuiltinCommandHandler::Standalone(|globals, parsed| forward(&PORT_FORWARD, globals, parsed)),
-)
-.examples(&["vagga port-forward --on shop db 15432:5432"])
-.positionals(&[
-    DEPLOYED_SERVICE,
-    PositionalArg {
-        arity: PositionalArgArity::Required,
-        ..optional(
-            "port",
-            "The service's TCP port, or LOCAL:PORT for another local port",
-        )
-    },
+.examples(&[
+    "vagga backups --on shop",
+    "vagga backups --on shop --download uploads/logo.png > logo.png",
 ])
-.overridable();
+.uncommon();
 
-pub const SET_ASIDE: BuiltinCommand = BuiltinCommand::new(
+pub const SET_ASIDE: BuiltinCommand = forwarded!(
     "set-aside",
-    "Download or delete the files of a replaced instance (needs --on)",
-    BuiltinCommandHandler::Standalone(|globals, parsed| forward(&SET_ASIDE, globals, parsed)),
+    SetAsideOptions,
+    "Download or delete the files of a replaced instance (needs --on)"
 )
-.examples(&["vagga set-aside --on shop web.5e0c81d2 > files.tar"])
-.flags(&[flag(
-    &["--delete"],
-    "Delete the files instead of writing a tar archive",
-)])
-.positionals(&[PositionalArg {
-    arity: PositionalArgArity::Required,
-    ..optional("id", "Name of the files, as ps prints it")
-}])
-.overridable();
+.examples(&["vagga set-aside --on shop web.5e0c81d2 > files.tar"]);
 
-pub const DEPLOY: BuiltinCommand = BuiltinCommand::new(
+pub const DEPLOY: BuiltinCommand = BuiltinCommand::of(
     "deploy",
     "Deploy the project's services to the application that --on names, and wait for the rollout. \
      Without --on, the project's only deploy file selects the application",
-    BuiltinCommandHandler::Standalone(deploy_application),
+    &Handler::Standalone(deploy_application),
 )
 .examples(&[
     "vagga deploy --on shop",
     "vagga deploy --on shop --pull db",
     "vagga deploy --on shop -E TAG=v2",
 ])
-.details(include_str!("deploy_help.txt"))
-.flags(&[
-    DRY_RUN,
-    VERBOSE,
-    PULL,
-    deploy::VARIABLE,
-    deploy::VERSION,
-    deploy::WAIT,
-    deploy::SIGN_KEY,
-    deploy::RATE,
-    DETACH_VOLUME,
-    flag(
-        &["--yes"],
-        "Confirm the plan and ask nothing; an open decision still stops the deployment",
-    ),
-    flag(
-        &["--accept"],
-        "Accept what a stopped deployment has named, this time only; may be repeated",
-    )
-    .takes("ENTRY"),
-    flag(
-        &["--skip-jobs"],
-        "Roll out without running the jobs, such as migrations",
-    ),
-    flag(
-        &["--keep-data"],
-        "Do not refill a copy from its parent's latest backup",
-    ),
-    flag(&["--no-backup"], "Deploy without a backup before the release"),
-    FORCE_RECREATE,
-    DOWNGRADE,
-    PLAN_JSON,
-])
-.positionals(&[PositionalArg {
-    help: "The services for --pull and --force-recreate (default: all)",
-    ..SERVICES
-}]);
+.details(include_str!("deploy_help.txt"));
 
 /// The built-in commands as they work with `--on`.
 pub const WITH_ON: &[BuiltinCommand] = &[
     DEPLOY,
     super::secret::COMMAND,
     PS,
-    super::top::REMOTE,
-    super::top::REMOTE_STATS,
-    logs::REMOTE,
+    TOP,
+    STATS,
+    LOGS,
     super::run::REMOTE,
     exec::REMOTE,
     super::cp::REMOTE,
@@ -267,9 +186,9 @@ pub const WITH_ON: &[BuiltinCommand] = &[
     RELEASES,
     ROLLBACK,
     CANCEL,
-    backup::BACKUP,
-    backup::BACKUPS,
-    backup::RESTORE,
+    BACKUP,
+    BACKUPS,
+    restore::COMMAND,
     SET_ASIDE,
 ];
 
@@ -323,7 +242,14 @@ pub fn run_project_command(
     args: &[String],
 ) -> Result<u8, VaggaError> {
     match names::find(&project.config, name)? {
-        (name, ProjectCommandConfig::Command(_)) => run_remotely(&project.root, application, name, args),
+        (name, ProjectCommandConfig::Command(_)) => {
+            let options = RunOptions {
+                overrides: Default::default(),
+                command: name.into(),
+                arguments: args.into(),
+            };
+            Err(VerwalterInvocation::new(&project.root)?.exec_app("run", application, options))
+        }
         (name, _) => Err(unsupported(format!(
             "{name} cannot be used with --on, because it is not a !Command"
         ))),
@@ -419,43 +345,37 @@ pub(super) fn application<'a>(globals: &'a VaggaGlobalOptions, command: &str) ->
     })
 }
 
-/// Returns the options of `command` that the user has given, spelled with their long names.
-fn given_options(command: &BuiltinCommand, parsed: &ParsedVaggaArgs) -> Vec<String> {
-    let mut options = Vec::new();
-    for flag in command.flags.iter().filter(|flag| parsed.has(flag.key)) {
-        let (name, values) = (
-            flag.names.last().map(ToString::to_string),
-            parsed.values(flag.key),
-        );
-        if parsed.last(flag.key).is_none() {
-            options.extend(name);
-            continue;
-        }
-        for value in values {
-            options.extend(name.clone().into_iter().chain([value]));
-        }
-    }
-    options
-}
-
-/// Executes the subcommand of `verwalter app` that has the name of `command`.
+/// Replaces vagga with `verwalter app COMMAND`.
 pub(super) fn forward(
-    command: &BuiltinCommand,
+    command: &str,
     globals: &VaggaGlobalOptions,
-    parsed: &ParsedVaggaArgs,
+    options: impl ToArgs,
 ) -> Result<u8, VaggaError> {
-    let mut arguments = given_options(command, parsed);
-    arguments.push(application(globals, command.name)?.into());
-    arguments.extend_from_slice(&parsed.positionals);
-    Err(VerwalterInvocation::new(&project::cluster_root(globals)?)?.exec_app(command.name, &arguments))
+    let application = application(globals, command)?;
+    Err(VerwalterInvocation::new(&project::cluster_root(globals)?)?.exec_app(command, application, options))
 }
 
-fn run_remotely(root: &Path, application: &str, command: &str, args: &[String]) -> Result<u8, VaggaError> {
-    let arguments = [&[application.into(), command.into()], args].concat();
-    Err(VerwalterInvocation::new(root)?.exec_app("run", &arguments))
+/// Returns the values of `-E`, which may precede or follow the command's name.
+fn variables(
+    globals: &VaggaGlobalOptions,
+    options: &DeployOptions,
+) -> Result<BTreeMap<String, String>, VaggaError> {
+    let earlier = globals
+        .environ
+        .iter()
+        .map(|(name, value)| (&**name, value.as_deref()));
+    let later = options.environ.iter().map(|text| match text.split_once('=') {
+        Some((name, value)) => (name, Some(value)),
+        None => (&**text, None),
+    });
+    let variables = earlier.chain(later).map(|(name, value)| match value {
+        Some(value) if !name.is_empty() => Ok((name.into(), value.into())),
+        _ => Err(DEPLOY.usage_failure(&format!("-E {name}: expected NAME=VALUE"))),
+    });
+    variables.collect()
 }
 
-fn deploy_application(globals: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
+fn deploy_application(globals: &VaggaGlobalOptions, mut options: DeployOptions) -> Result<u8, VaggaError> {
     let application = application(globals, DEPLOY.name)?;
     let may_be_copy =
         || project_applications(globals).is_ok_and(|names| names.iter().any(|name| name != application));
@@ -464,13 +384,13 @@ fn deploy_application(globals: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) ->
         Err(error) if !may_be_copy() => return Err(error),
         project => project,
     };
-    let takes_services = parsed.has(PULL.key) || parsed.has(FORCE_RECREATE.key);
-    if let Some(word) = parsed.positionals.first().filter(|_| !takes_services) {
+    let takes_services = options.pull || options.force_recreate;
+    if let Some(word) = options.services.first().filter(|_| !takes_services) {
         return Err(DEPLOY.usage_failure(&format!(
             "Unexpected argument {word}; a release has all services, and only --pull and --force-recreate take their names"
         )));
     }
-    if parsed.has(PLAN_JSON.key) && !parsed.has(DRY_RUN.key) {
+    if options.json && !options.dry_run {
         return Err(VaggaError::new("--json requires --dry-run")
             .with_exit(exit::USAGE)
             .with_hint("add --dry-run, or remove --json"));
@@ -503,30 +423,18 @@ fn deploy_application(globals: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) ->
         &project,
         globals,
         file_owner,
-        parsed.has(DRY_RUN.key) || deployed.copy_of.is_some(),
+        options.dry_run || deployed.copy_of.is_some(),
     )?;
-    let mut forwarded = parsed.clone();
-    forwarded
-        .options
-        .retain(|(key, _)| ![PULL.key, FORCE_RECREATE.key, deploy::VARIABLE.key].contains(key));
-    if globals.verbose {
-        forwarded.options.push((VERBOSE.key, None));
-    }
-    let options = given_options(&DEPLOY, &forwarded)
-        .into_iter()
-        .map(Into::into)
-        .collect();
-    deploy::exit_code(release::deploy(
+    options.verbose |= globals.verbose;
+    let variables = variables(globals, &options)?;
+    let status = release::deploy(
         &project,
-        release::DeploymentTarget {
-            name: application,
-            deployed,
-            recreated: parsed.has(FORCE_RECREATE.key).then_some(&parsed.positionals[..]),
-        },
+        application,
+        deployed,
         globals.build_mode,
-        parsed.has(PULL.key).then_some(&parsed.positionals[..]),
-        &deploy::variables(globals, parsed)?,
+        &variables,
         &verwalter,
-        options,
-    )?)
+        &options,
+    );
+    deploy::exit_code(status?)
 }

@@ -4,117 +4,74 @@
 //! `verwalter_ctl` runs with the container's UID and GID maps, so it can read every file and sees the same
 //! file owners as the container.
 
-use std::collections::BTreeMap;
-use std::ffi::OsString;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
+use common::application::command_line::{ClusterAccess, file_option};
+use common::application::deploy_arguments::{
+    APPLICATION, DeployArguments, RATE, ROLLOUT_WAIT, SET, SIGN_KEY, VERSION,
+};
+use common::cli::{option, options};
 use common::daemon::executable;
 use sys::host_program;
 use sys::process::ChildWaitStatus;
-use vagga_deploy::lithos::{self as to_lithos, LithosExportResult};
+use vagga_deploy::lithos as to_lithos;
 use vagga_deploy::release::cross_build;
-use vagga_deploy::verwalter::{VerwalterInvocation, run_with_image_ids};
+use vagga_deploy::verwalter::VerwalterInvocation;
 use vagga_project::config::settings_files;
 use vagga_project::images::clean::remove_trees;
 use vagga_project::storage::lock::lock_path;
 
 use super::to_lithos::PROCESSES;
 use super::{
-    BuiltinCommand, BuiltinCommandHandler, CONTAINER, ParsedVaggaArgs, ProjectStorage, VaggaCliOptionSpec,
-    VaggaError, VaggaGlobalOptions, VaggaProject, flag, names,
+    BuiltinCommand, CONTAINER, Handler, ProjectStorage, VaggaError, VaggaGlobalOptions, VaggaProject, names,
 };
 
-const TO: VaggaCliOptionSpec = flag(
-    &["--to"],
-    "Address of any cluster node; repeat to add fallback nodes (default: the deploy-to setting, which --on always uses)",
-)
-.takes("ADDRESS");
-const KEY: VaggaCliOptionSpec = flag(
-    &["--key"],
-    "Private Ed25519 deploy key that the cluster authorizes (default: the deploy-key setting, which --on always uses)",
-)
-.takes("FILE")
-.once();
-const APPLICATION: VaggaCliOptionSpec = flag(
-    &["--application"],
-    "Name of the application's sandbox (default: the container name)",
-)
-.takes("NAME")
-.once();
-pub(super) const VERSION: VaggaCliOptionSpec = flag(
-    &["--version"],
-    "Version name, starting with v and a digit (default: v followed by a timestamp)",
-)
-.takes("NAME")
-.once();
-const SET: VaggaCliOptionSpec = flag(
-    &["--set"],
-    "Pass a variable to the scheduler, in addition to image, daemons and commit",
-)
-.takes("NAME=VALUE");
-pub(super) const SIGN_KEY: VaggaCliOptionSpec = flag(
-    &["--sign-key"],
-    "Sign the image with this key, for sandboxes that set image-keys",
-)
-.takes("FILE")
-.once();
-pub(super) const WAIT: VaggaCliOptionSpec = flag(
-    &["--wait"],
-    "How long to wait for the rollout (default: 15m); 0 waits only until the image is replicated",
-)
-.takes("DURATION")
-.once();
-pub(super) const RATE: VaggaCliOptionSpec = flag(
-    &["--rate"],
-    "Limit the upload to this many bytes per second, such as 2M",
-)
-.takes("SIZE")
-.once();
-pub(super) const VARIABLE: VaggaCliOptionSpec = flag(
-    crate::table::ENV.names,
-    "Set a variable for this release only, as under `environ` in the deploy file; may be repeated",
-)
-.takes("NAME=VALUE");
-const FLAGS: &[VaggaCliOptionSpec] = &[TO, KEY, APPLICATION, VERSION, SET, SIGN_KEY, WAIT, RATE];
+options! {
+    struct Options {
+        /// Address of any cluster node; repeat to add fallback nodes (default: the deploy-to setting, which --on
+        /// always uses)
+        destinations: Vec<String> = option(&["--to"], "ADDRESS"),
+        /// Private Ed25519 deploy key that the cluster authorizes (default: the deploy-key setting, which --on always
+        /// uses)
+        key: Option<PathBuf> = file_option(&["--key"]).once(),
+        /// Name of the application's sandbox (default: the container name)
+        application: Option<String> = APPLICATION,
+        version: Option<String> = VERSION,
+        /// Pass a variable to the scheduler, in addition to image, daemons and commit
+        variables: Vec<String> = SET,
+        sign_key: Option<PathBuf> = SIGN_KEY,
+        wait: Option<String> = ROLLOUT_WAIT,
+        rate: Option<String> = RATE,
+        container: String = CONTAINER,
+        processes: Vec<String> = PROCESSES,
+    }
+}
 
 /// Exit code of `verwalter_ctl` for a usage error.
 const VERWALTER_USAGE_EXIT_CODE: u8 = 2;
 
-pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
+pub const COMMAND: BuiltinCommand = BuiltinCommand::of(
     "deploy",
     "Deploy a container to a cluster, or a whole application with --on, and wait for the rollout or rollback",
-    BuiltinCommandHandler::Project(run),
+    &Handler::Project(run),
 )
 .examples(&[
     "vagga deploy --on shop",
     "vagga _deploy app --to alpha --key ~/.ssh/deploy",
     "vagga _deploy app run-web --version v1.4.0",
 ])
-.flags(FLAGS)
-.positionals(&[CONTAINER, PROCESSES])
 .uncommon();
 
-fn run(
-    project: &VaggaProject,
-    globals: &VaggaGlobalOptions,
-    parsed: &ParsedVaggaArgs,
-) -> Result<u8, VaggaError> {
-    let name = parsed.positional(0);
+fn run(project: &VaggaProject, globals: &VaggaGlobalOptions, options: Options) -> Result<u8, VaggaError> {
+    let name = &options.container;
     names::check_container(&project.config, name)?;
     let program = executable::sibling("verwalter_ctl").map_err(VaggaError::new)?;
-    let mut argv: Vec<OsString> = vec!["verwalter_ctl".into(), "deploy".into()];
-    let cluster = select_cluster(project, parsed)?;
-    argv.push(format!("--application={name}").into());
-    argv.extend(cluster.options()?);
-    // Pass the Git commit ID before the user's flags. Later values override earlier ones, so the user can
-    // override the commit ID.
-    argv.extend(head_commit(&project.root).map(|commit| format!("--set=commit={commit}").into()));
-    for flag in FLAGS.iter().filter(|flag| flag.key != TO.key) {
-        let values = parsed.values(flag.key).into_iter();
-        argv.extend(values.map(|value| format!("{}={value}", flag.names.concat()).into()));
-    }
-    let application = parsed.last(APPLICATION.key).unwrap_or(name);
+    let cluster = select_cluster(project, &options)?;
+    // Later values override earlier ones, so the user can override the commit ID.
+    let mut variables = Vec::from_iter(head_commit(&project.root).map(|commit| format!("commit={commit}")));
+    variables.extend(options.variables);
+    let application = options.application.as_ref().unwrap_or(name);
     let architecture = cross_build::query_architecture(&cluster, application);
     let project = &*cross_build::select(project, architecture.as_deref())?;
     let storage = ProjectStorage::open(project)?;
@@ -129,7 +86,7 @@ fn run(
         project,
         &storage,
         name,
-        parsed.positionals_from(1),
+        &options.processes,
         &dir,
         globals.build_mode,
         to_lithos::ExportDestination::Cluster,
@@ -139,31 +96,26 @@ fn run(
         .and_then(|exported| {
             exported.owner_check.clone()?;
             warn_about_jobs(&exported.jobs, application);
-            run_verwalter_ctl(&program, argv, &exported)
+            for note in &exported.notes {
+                log::warn!("{note}");
+            }
+            let daemons = exported.daemons.iter();
+            variables.extend(daemons.map(|(name, file)| format!("daemons/{name}/config={file}")));
+            let arguments = DeployArguments {
+                application: Some(application.clone()),
+                version: options.version,
+                variables,
+                sign_key: options.sign_key,
+                wait: options.wait,
+                rate: options.rate,
+                path: Some(exported.image),
+                ..DeployArguments::default()
+            };
+            cluster.deploy(&program, arguments, &exported.ids)
         });
     let removed = remove_trees(&[lock_path(&dir), dir]);
     drop(lock);
     exit_code(status.and_then(|status| removed.map(|()| status))?)
-}
-
-/// Returns the values of `-E`, which may precede or follow the command's name.
-pub(super) fn variables(
-    globals: &VaggaGlobalOptions,
-    parsed: &ParsedVaggaArgs,
-) -> Result<BTreeMap<String, String>, VaggaError> {
-    let own = crate::globals::read(parsed).environ;
-    let mut variables = BTreeMap::new();
-    for (name, value) in globals.environ.iter().cloned().chain(own) {
-        match value {
-            Some(value) if !name.is_empty() => variables.insert(name, value),
-            _ => {
-                return Err(
-                    super::application::DEPLOY.usage_failure(&format!("-E {name}: expected NAME=VALUE"))
-                );
-            }
-        };
-    }
-    Ok(variables)
 }
 
 /// Converts the exit status of `verwalter deploy` to vagga's exit code.
@@ -183,28 +135,29 @@ pub(super) fn exit_code(status: ChildWaitStatus) -> Result<u8, VaggaError> {
 ///
 /// Fails if neither the command line nor the settings provide a cluster address and a readable deploy key.
 /// This is checked before the build starts.
-fn select_cluster(
-    project: &VaggaProject,
-    parsed: &ParsedVaggaArgs,
-) -> Result<VerwalterInvocation, VaggaError> {
+fn select_cluster(project: &VaggaProject, options: &Options) -> Result<VerwalterInvocation, VaggaError> {
     let settings = settings_files::read_cluster(&project.root)?;
-    let destinations = if parsed.has(TO.key) {
-        parsed.values(TO.key)
+    let destinations = if options.destinations.is_empty() {
+        settings.destinations
     } else {
-        settings.destinations.clone()
+        options.destinations.clone()
     };
     if destinations.is_empty() {
         return Err(
             COMMAND.usage_failure("no cluster address; pass --to ADDRESS or set deploy-to in ~/.vagga.yaml")
         );
     }
-    let key = parsed.last(KEY.key).map(Path::new).or(settings.key.as_deref());
+    let key = options.key.clone().or(settings.key);
     let key = key.ok_or_else(|| {
         COMMAND.usage_failure("no deploy key; pass --key FILE or set deploy-key in ~/.vagga.yaml")
     })?;
-    std::fs::File::open(key).map_err(|e| VaggaError::io("read", key, &e))?;
-    VerwalterInvocation::with_destinations(&destinations, key, settings.known_hosts.as_deref())
-        .map(VerwalterInvocation::for_upload)
+    std::fs::File::open(&key).map_err(|e| VaggaError::io("read", &key, &e))?;
+    let access = ClusterAccess {
+        destinations,
+        key: Some(key),
+        known_hosts: settings.known_hosts,
+    };
+    VerwalterInvocation::with_access(access).map(VerwalterInvocation::for_upload)
 }
 
 /// Warns that the one-shot `jobs` are not started on the cluster and must be run manually from the image. The
@@ -232,18 +185,4 @@ fn head_commit(project: &Path) -> Option<String> {
         .status
         .success()
         .then(|| String::from_utf8_lossy(&result.stdout).trim().into())
-}
-
-fn run_verwalter_ctl(
-    program: &Path,
-    mut argv: Vec<OsString>,
-    exported: &LithosExportResult,
-) -> Result<ChildWaitStatus, VaggaError> {
-    for note in &exported.notes {
-        log::warn!("{note}");
-    }
-    let daemons = exported.daemons.iter();
-    argv.extend(daemons.map(|(name, file)| format!("--set=daemons/{name}/config={file}").into()));
-    argv.push(exported.image.clone().into());
-    run_with_image_ids(program, &argv, &exported.ids)
 }

@@ -62,7 +62,9 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
 pub const REMOTE: BuiltinCommand = BuiltinCommand {
     about: "Run a program in a running instance of a service",
     handler: BuiltinCommandHandler::Standalone(|globals, parsed| {
-        application::forward(&COMMAND.flags(&[USER, ENV, WORK_DIR]), globals, parsed)
+        let options = common::cli::CliOptions::read(&mut parsed.clone()).map_err(VaggaError::new)?;
+        let options: common::application::command_line::ExecOptions = options;
+        application::forward("exec", globals, options)
     }),
     flags: &[USER, ENV, WORK_DIR, STREAMS],
     examples: &[

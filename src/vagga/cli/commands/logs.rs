@@ -21,9 +21,9 @@ use vagga_run::supervision::log::{ServiceGroupLog, ServiceLogLine, ServiceLogQue
 
 use super::{
     BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
-    VaggaGlobalOptions, VaggaProject, application, flag,
+    VaggaGlobalOptions, VaggaProject, flag,
 };
-use crate::table::{RUNNING, SERVICES};
+use crate::table::RUNNING;
 
 const FOLLOW: VaggaCliOptionSpec = flag(&["-f", "--follow"], "Keep printing new output");
 const TAIL: VaggaCliOptionSpec = flag(
@@ -63,28 +63,6 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
 }])
 .uncommon()
 .overridable();
-
-pub const REMOTE: BuiltinCommand = BuiltinCommand {
-    about: "Show the output of an application's instances on all nodes",
-    // verwalter never colors its prefixes.
-    handler: BuiltinCommandHandler::Standalone(|globals, parsed| {
-        let mut parsed = parsed.clone();
-        parsed.options.retain(|(key, _)| *key != NO_COLOR.key);
-        application::forward(&COMMAND, globals, &parsed)
-    }),
-    examples: &[
-        "vagga logs --on shop -f web",
-        "vagga logs --on shop --since 2h worker",
-        "vagga logs --on shop --since 2d --until 1d web @requests",
-        "vagga logs --on shop --no-log-prefix web | jq .",
-    ],
-    positionals: &[PositionalArg {
-        help: "Services, jobs or commands (default: all), or @requests for the HTTPS requests and their status codes",
-        completion: SERVICES,
-        ..COMMAND.positionals[0]
-    }],
-    ..COMMAND
-};
 
 /// A pending log request to one running service group.
 struct PendingLogRequest<'a> {

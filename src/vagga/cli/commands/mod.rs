@@ -19,7 +19,6 @@ use super::table::{VaggaCliOptionSpec, flag};
 use super::{names, output};
 
 pub mod application;
-mod backup;
 mod base_dir;
 pub mod build;
 mod build_shell;
@@ -58,6 +57,7 @@ mod ps_format;
 mod push_image;
 mod relative_work_dir;
 mod restart;
+mod restore;
 mod rm;
 mod run;
 mod run_in_netns;
@@ -116,9 +116,9 @@ pub const ALL: &[BuiltinCommand] = &[
     secret::COMMAND,
     application::RELEASES,
     application::ROLLBACK,
-    backup::BACKUP,
-    backup::BACKUPS,
-    backup::RESTORE,
+    application::BACKUP,
+    application::BACKUPS,
+    restore::COMMAND,
     layers::COMMAND,
     check::COMMAND,
     config::COMMAND,
@@ -182,9 +182,9 @@ pub const HELP_SECTIONS: &[(&str, &[BuiltinCommand])] = &[
             application::ROLLBACK,
             application::PORT_FORWARD,
             application::CANCEL,
-            backup::BACKUP,
-            backup::BACKUPS,
-            backup::RESTORE,
+            application::BACKUP,
+            application::BACKUPS,
+            restore::COMMAND,
             application::SET_ASIDE,
             to_lithos::COMMAND,
             export_oci::COMMAND,

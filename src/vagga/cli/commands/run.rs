@@ -248,5 +248,7 @@ fn run_remotely(globals: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Resul
     forwarded
         .positionals
         .extend_from_slice(parsed.positionals_from(1));
-    application::forward(&REMOTE.flags(&[USER, ENV, WORK_DIR]), globals, &forwarded)
+    let options = common::cli::CliOptions::read(&mut forwarded).map_err(VaggaError::new)?;
+    let options: common::application::command_line::RunOptions = options;
+    application::forward("run", globals, options)
 }

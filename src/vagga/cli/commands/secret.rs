@@ -1,30 +1,30 @@
 //! `vagga secret --on APP`.
 
-use common::cli::{PositionalArg, PositionalArgArity};
+use common::cli::{flag, option, options, positional};
 use vagga_base::failure::{VaggaError, exit};
 use vagga_deploy::secrets::{encryption as secret, env_file_import, show};
 
-use super::application::{application, optional, record_compose_files};
-use super::{BuiltinCommand, BuiltinCommandHandler, VaggaCliOptionSpec, flag};
+use super::application::{application, record_compose_files};
+use super::{BuiltinCommand, Handler, VaggaGlobalOptions, VaggaProject};
 
-const RANDOM: VaggaCliOptionSpec = flag(&["--random"], "Generate a random value of 64 hexadecimal digits");
-const EDIT: VaggaCliOptionSpec = flag(&["--edit"], "Open the production version of .env in $EDITOR");
-const SHOW: VaggaCliOptionSpec = flag(&["--show"], "Print the value that the deploy file has");
-const ENV_FILE: VaggaCliOptionSpec = flag(&["--env-file"], "Import a whole environment file")
-    .takes("FILE")
-    .once();
-const AS: VaggaCliOptionSpec = flag(
-    &["--as"],
-    "Project file whose production version is meant, such as .env",
-)
-.takes("PATH")
-.once();
-const FILE: VaggaCliOptionSpec = flag(
-    &["--file"],
-    "Set the production content of a mounted project file",
-)
-.takes("PATH")
-.once();
+options! {
+    struct Options {
+        /// Generate a random value of 64 hexadecimal digits
+        is_random: bool = flag(&["--random"]),
+        /// Open the production version of .env in $EDITOR
+        edit: bool = flag(&["--edit"]),
+        /// Print the value that the deploy file has
+        show: bool = flag(&["--show"]),
+        /// Import a whole environment file
+        env_file: Option<String> = option(&["--env-file"], "FILE").once(),
+        /// Project file whose production version is meant, such as .env
+        project_file: Option<String> = option(&["--as"], "PATH").once(),
+        /// Set the production content of a mounted project file
+        file: Option<String> = option(&["--file"], "PATH").once(),
+        /// Variables that get one value, from a prompt or from standard input
+        names: Vec<String> = positional("name"),
+    }
+}
 
 fn usage_error() -> VaggaError {
     VaggaError::new("secret needs either names, --edit, --env-file or --file")
@@ -35,33 +35,10 @@ fn usage_error() -> VaggaError {
         )
 }
 
-pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
+pub const COMMAND: BuiltinCommand = BuiltinCommand::of(
     "secret",
     "Encrypt a secret and store it in the deploy file (needs --on)",
-    BuiltinCommandHandler::Project(|project, globals, parsed| {
-        let application = application(globals, "secret")?;
-        record_compose_files(project, globals, application, false)?;
-        let (names, is_random) = (parsed.positionals_from(0), parsed.has(RANDOM.key));
-        let only_shows = parsed.has(SHOW.key) && !parsed.has(EDIT.key) && !is_random;
-        let result = match (names, [ENV_FILE, AS, FILE].map(|option| parsed.last(option.key))) {
-            ([name], [None, source, None]) if only_shows => {
-                show::variable(project, application, name, source)
-            }
-            ([], [None, None, Some(path)]) if only_shows => show::file(project, application, path),
-            _ if parsed.has(SHOW.key) => Err(usage_error()),
-            ([], [None, target, None]) if parsed.has(EDIT.key) && !is_random => {
-                vagga_deploy::edit_env_file(project, application, target)
-            }
-            _ if parsed.has(EDIT.key) => Err(usage_error()),
-            ([_, ..], [None, None, None]) => secret::set_variables(project, application, names, is_random),
-            ([], [None, None, Some(path)]) => secret::set_file(project, application, path, is_random),
-            ([], [Some(source), target, None]) if !is_random => {
-                env_file_import::import(project, application, source, target)
-            }
-            _ => Err(usage_error()),
-        };
-        result.map(|()| 0)
-    }),
+    &Handler::Project(run),
 )
 .examples(&[
     "vagga secret --on shop --edit",
@@ -79,13 +56,31 @@ the variable. Before you deploy, add a new variable to the service's `environmen
 or to the deploy file, as in `extra-variables: {web: [API_TOKEN]}`.
 ",
 )
-.flags(&[RANDOM, EDIT, SHOW, ENV_FILE, AS, FILE])
-.positionals(&[PositionalArg {
-    arity: PositionalArgArity::Rest,
-    ..optional(
-        "name",
-        "Variables that get one value, from a prompt or from standard input",
-    )
-}])
 .uncommon()
 .overridable();
+
+fn run(project: &VaggaProject, globals: &VaggaGlobalOptions, options: Options) -> Result<u8, VaggaError> {
+    let application = application(globals, "secret")?;
+    record_compose_files(project, globals, application, false)?;
+    let (names, is_random) = (&options.names[..], options.is_random);
+    let only_shows = options.show && !options.edit && !is_random;
+    let result = match (
+        names,
+        [&options.env_file, &options.project_file, &options.file].map(Option::as_deref),
+    ) {
+        ([name], [None, source, None]) if only_shows => show::variable(project, application, name, source),
+        ([], [None, None, Some(path)]) if only_shows => show::file(project, application, path),
+        _ if options.show => Err(usage_error()),
+        ([], [None, target, None]) if options.edit && !is_random => {
+            vagga_deploy::edit_env_file(project, application, target)
+        }
+        _ if options.edit => Err(usage_error()),
+        ([_, ..], [None, None, None]) => secret::set_variables(project, application, names, is_random),
+        ([], [None, None, Some(path)]) => secret::set_file(project, application, path, is_random),
+        ([], [Some(source), target, None]) if !is_random => {
+            env_file_import::import(project, application, source, target)
+        }
+        _ => Err(usage_error()),
+    };
+    result.map(|()| 0)
+}

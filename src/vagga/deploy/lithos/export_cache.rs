@@ -19,6 +19,7 @@ use std::collections::BTreeSet;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
+use common::application::command_data::LocalBaseImage;
 use common::image::digest_cache::FileDigestCache;
 use common::image::{content_times, limits};
 use serde_derive::{Deserialize, Serialize};
@@ -95,15 +96,14 @@ impl CachedImageExport {
     }
 
     /// Returns the entry of `base_images` in the release file.
-    pub fn base_image_entry(&self, epoch: i64) -> serde_json::Value {
-        let path = |name: &str| self.dir.join(name).to_string_lossy().into_owned();
-        serde_json::json!({
-            "path": path(ROOT_DIR),
-            "digest_cache": path(DIGESTS_FILE),
-            "summary": path(SUMMARY_FILE),
-            "generated_since": content_times::earliest(epoch),
-            "fixed_times": times::fixed_times(epoch),
-        })
+    pub fn base_image_entry(&self, epoch: i64) -> LocalBaseImage {
+        LocalBaseImage {
+            path: self.dir.join(ROOT_DIR),
+            digest_cache: self.dir.join(DIGESTS_FILE),
+            summary: self.dir.join(SUMMARY_FILE),
+            generated_since: Some(content_times::earliest(epoch)),
+            fixed_times: Some(times::fixed_times(epoch)),
+        }
     }
 
     pub fn top_image(&self, key: &str) -> PathBuf {

@@ -22,8 +22,8 @@ use crate::verwalter::VerwalterInvocation;
 
 /// Returns the architecture that `application` needs. Errors are left to the upload, which explains them.
 pub fn query_architecture(verwalter: &VerwalterInvocation, application: &str) -> Option<String> {
-    let mut command = verwalter.app("architecture").ok()?;
-    let output = command.arg(application).stderr(Stdio::null()).output().ok()?;
+    let mut command = verwalter.app("architecture", application, ()).ok()?;
+    let output = command.stderr(Stdio::null()).output().ok()?;
     let name = String::from_utf8(output.stdout).ok()?;
     output.status.success().then(|| name.trim().into())
 }

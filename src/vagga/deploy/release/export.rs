@@ -1,9 +1,10 @@
 //! Exports the images of a planned release, and passes them to `verwalter deploy --release`.
 
 use std::collections::BTreeMap;
-use std::ffi::OsString;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
+use common::application::command_data::ReleaseFile;
+use common::application::deploy_arguments::DeployArguments;
 use common::application::process::{
     self, MOUNT_KINDS_VARIABLE, PROCESSES_VARIABLE, ROLLBACK_ON_ERRORS_VARIABLE, ReleaseProcess,
     ReleaseProcesses,
@@ -30,7 +31,7 @@ use crate::lithos::merge_notes;
 use crate::migrate::FORMAT_VARIABLE;
 use crate::plan::ReleasePlan;
 use crate::plan::process::PlannedReleaseProcess;
-use crate::verwalter::{VerwalterInvocation, run_with_image_ids};
+use crate::verwalter::VerwalterInvocation;
 
 /// The deploy file, the images and the checkout from which a release is built.
 pub struct ReleaseSources<'a> {
@@ -48,13 +49,13 @@ pub struct ReleaseSources<'a> {
 /// Runs after the plan has been printed, and fails to stop the deployment.
 pub type Confirmation<'a> = &'a dyn Fn() -> Result<(), VaggaError>;
 
-/// Exports and uploads `plan`. Returns the exit status of `verwalter deploy`, which also gets `options`.
+/// Exports and uploads `plan`. Returns the exit status of `verwalter deploy`, which also gets `arguments`.
 pub fn upload(
     plan: &ReleasePlan,
     sources: &ReleaseSources,
     inputs: &ReleaseBuildInputs,
     verwalter: &VerwalterInvocation,
-    options: Vec<OsString>,
+    mut arguments: DeployArguments,
     confirm: Option<Confirmation>,
 ) -> Result<ChildWaitStatus, VaggaError> {
     let application = sources.file.application.as_str();
@@ -88,18 +89,18 @@ pub fn upload(
     let status = release
         .write(&temporary_dir(inputs.public_storage()))
         .and_then(|release_file| {
-            let target = sources.copy.unwrap_or(application);
-            let mut argv = Vec::from(["verwalter", "deploy", "--application", target].map(OsString::from));
-            argv.extend(["--release".into(), release_file]);
-            argv.extend(verwalter.options()?.into_iter().chain(options));
+            arguments.release = Some(release_file);
             if let Some(confirm) = confirm {
-                let dry_run = [&argv[..], &["--dry-run".into()]].concat();
-                match run_with_image_ids(&verwalter.program, &dry_run, &ids)? {
+                let dry_run = DeployArguments {
+                    dry_run: true,
+                    ..arguments.clone()
+                };
+                match verwalter.deploy(&verwalter.program, dry_run, &ids)? {
                     ChildWaitStatus::Exited(0) => confirm()?,
                     failure => return Ok(failure),
                 }
             }
-            run_with_image_ids(&verwalter.program, &argv, &ids)
+            verwalter.deploy(&verwalter.program, arguments, &ids)
         });
     hold_termination_signals();
     let dirs = inputs.storages().map(temporary_dir);
@@ -158,7 +159,7 @@ struct ApplicationReleaseExport<'a> {
 
 impl ApplicationReleaseExport<'_> {
     /// Exports the images, writes the release file into the new directory `dir`, and returns its path.
-    fn write(&self, dir: &Path) -> Result<OsString, VaggaError> {
+    fn write(&self, dir: &Path) -> Result<PathBuf, VaggaError> {
         let ReleasePlan {
             project,
             processes,
@@ -195,7 +196,7 @@ impl ApplicationReleaseExport<'_> {
             hold_termination_signals();
             let exported = exported?;
             for key in top_images.values() {
-                paths.insert(key.clone(), target.top_image(key).to_string_lossy().into_owned());
+                paths.insert(key.clone(), target.top_image(key));
                 base_images.insert(
                     key.clone(),
                     target.base_image_entry(project.settings.source_date_epoch),
@@ -246,17 +247,21 @@ impl ApplicationReleaseExport<'_> {
         if !self.sources.pulled_images.is_empty() {
             variables.insert(PULLED_IMAGES_VARIABLE.into(), json!(self.sources.pulled_images));
         }
-        let plan = &self.sources.findings;
-        let mut release =
-            json!({"images": paths, "base_images": base_images, "variables": variables, "plan": plan});
-        if self.sources.copy.is_some() {
-            release["copy_of"] = json!(self.sources.file.application);
-            release["rehearsal_exceptions"] = json!(self.sources.file.rehearsal_exceptions);
-            release["has_copy_values"] = json!(self.sources.file.has_copy_values);
-        }
+        let file = self.sources.file;
+        let release = ReleaseFile {
+            images: paths,
+            base_images,
+            variables,
+            findings: self.sources.findings.clone(),
+            copy_of: self.sources.copy.map(|_| file.application.clone()),
+            rehearsal_exceptions: file.rehearsal_exceptions.clone(),
+            has_copy_values: file.has_copy_values,
+        };
         let path = dir.join("release.json");
-        sys::fs::replace(&path, release.to_string().as_bytes(), 0o600).with_path("write", &path)?;
-        Ok(path.into())
+        let json = serde_json::to_vec(&release).map_err(std::io::Error::from);
+        json.and_then(|json| sys::fs::replace(&path, &json, 0o600))
+            .with_path("write", &path)?;
+        Ok(path)
     }
 }
 

@@ -10,6 +10,7 @@ mod export_image;
 mod images;
 mod known_notes;
 mod moved_tags;
+mod options;
 mod preload;
 mod private_storage;
 mod pulled_images;
@@ -17,7 +18,6 @@ mod recreate;
 mod running_commit;
 
 use std::collections::BTreeMap;
-use std::ffi::OsString;
 
 use common::application::process::DeployedApplication;
 use common::application::pulled_images::CheckoutFindings;
@@ -32,6 +32,7 @@ use self::build_inputs::ReleaseBuildInputs;
 use self::export::ReleaseSources;
 use self::known_notes::KnownNotes;
 use self::moved_tags::MovedTags;
+pub use self::options::{DeployOptions, PULL};
 use self::pulled_images::{PullRequest, ReleaseImageBuilder};
 use crate::deploy_file::ApplicationDeployFile;
 use crate::facts::checkout::Checkout;
@@ -43,33 +44,17 @@ use crate::plan::{self, PlanInputs, Planning, Stop};
 use crate::secrets::{encryption, stored_env_file};
 use crate::verwalter::VerwalterInvocation;
 
-const DETACH_OPTION: &str = "--detach-volume";
-
-/// The application that `--on` names, as the cluster describes it.
-pub struct DeploymentTarget<'a> {
-    pub name: &'a str,
-    pub deployed: DeployedApplication,
-    /// The services of `--force-recreate`. An empty list selects all.
-    pub recreated: Option<&'a [String]>,
-}
-
-/// Deploys to `target`, and returns the exit status of `verwalter deploy`, which also gets `options` except `--yes`
-/// and `--accept`.
+/// Deploys to the application `name`, and returns the exit status of `verwalter deploy`.
 /// `variables` has the values of `-E`. The release of a copy is planned as one of its parent.
 pub fn deploy(
     project: &VaggaProject,
-    target: DeploymentTarget,
+    name: &str,
+    deployed: DeployedApplication,
     mode: ContainerRebuildPolicy,
-    pull: PullRequest,
     variables: &BTreeMap<String, String>,
     verwalter: &VerwalterInvocation,
-    mut options: Vec<OsString>,
+    options: &DeployOptions,
 ) -> Result<ChildWaitStatus, VaggaError> {
-    let DeploymentTarget {
-        name,
-        deployed,
-        recreated,
-    } = target;
     let application = &deployed.copy_of.clone().unwrap_or(name.into());
     let copy = deployed.copy_of.is_some().then_some(name);
     if copy.is_some() && deployed.version.is_none() {
@@ -78,21 +63,17 @@ pub fn deploy(
             VaggaError::new(message).with_hint(format!("run `vagga deploy --on {application}` first"))
         );
     }
-    let is_dry_run = options.iter().any(|option| option == "--dry-run");
-    let assumes_yes = options.iter().any(|option| option == "--yes");
-    options.retain(|option| option != "--yes");
-    let mut accepted = Vec::new();
-    while let Some(index) = options.iter().position(|option| option == "--accept") {
-        let entry = options.drain(index..options.len().min(index + 2)).nth(1);
-        accepted.extend(entry.map(|entry| entry.to_string_lossy().into_owned()));
-    }
-    while let Some(index) = options.iter().position(|option| option == DETACH_OPTION) {
-        let name = options.drain(index..options.len().min(index + 2)).nth(1);
-        accepted.extend(name.map(|name| format!("{DETACH_PREFIX}{}", name.display())));
-    }
+    let is_dry_run = options.dry_run;
+    let mut accepted = options.accepted.clone();
+    accepted.extend(
+        options
+            .detached_volumes
+            .iter()
+            .map(|name| format!("{DETACH_PREFIX}{name}")),
+    );
     // A copy has no visitors, and its data is replaceable.
     let spares_production = is_dry_run || copy.is_some();
-    let may_ask = !assumes_yes && !options.iter().any(|option| option == "--json");
+    let may_ask = !options.yes && !options.json;
     let may_revert = spares_production || accepted.iter().any(|entry| entry == running_commit::REVERT_ENTRY);
     let upgrade_notes = migrate::upgrade_notes(&deployed, application, &accepted, spares_production)?;
     let findings = running_commit::check(project, &deployed, may_revert, may_ask)?;
@@ -100,7 +81,7 @@ pub fn deploy(
     let is_first_release = deployed.version.is_none();
     let mut interview = DeploymentInterview::new(project, application, verwalter, is_first_release, may_ask);
     interview.accepted_once = accepted;
-    let is_detailed = is_dry_run || options.iter().any(|option| option == "--verbose");
+    let is_detailed = is_dry_run || options.verbose;
     let mut deployment = Deployment {
         notes: KnownNotes::load(
             &ProjectStorage::open(project)?,
@@ -108,14 +89,14 @@ pub fn deploy(
             is_detailed || deployed.version.is_none(),
         ),
         is_detailed,
-        is_confirmed: assumes_yes || spares_production,
+        is_confirmed: options.yes || spares_production,
         project,
         application,
         copy,
         deployed,
         mode,
-        pull,
-        recreated,
+        pull: options.pull.then_some(&options.services),
+        recreated: options.force_recreate.then_some(&options.services),
         accepted_pulls: Vec::new(),
         moved_tags: MovedTags::default(),
         preload: None,
@@ -144,6 +125,7 @@ struct Deployment<'a> {
     deployed: DeployedApplication,
     mode: ContainerRebuildPolicy,
     pull: PullRequest<'a>,
+    /// The services of `--force-recreate`. An empty list selects all.
     recreated: Option<&'a [String]>,
     /// The references that the user has chosen to pull on the terminal.
     accepted_pulls: Vec<String>,
@@ -154,7 +136,7 @@ struct Deployment<'a> {
     /// The changes to confirm because an earlier version has deployed the running release.
     upgrade_notes: Vec<String>,
     verwalter: &'a VerwalterInvocation,
-    options: Vec<OsString>,
+    options: &'a DeployOptions,
     interview: DeploymentInterview<'a>,
     notes: KnownNotes,
     is_detailed: bool,
@@ -190,10 +172,7 @@ impl Deployment<'_> {
         let mut builder =
             ReleaseImageBuilder::new(&inputs, self.mode, &draft.processes, &self.deployed, requested)?;
         self.moved_tags.watch(&draft.project.settings, &builder.kept);
-        let is_restricted = self
-            .options
-            .iter()
-            .any(|option| option == "--dry-run" || option == "--rate");
+        let is_restricted = self.options.dry_run || self.options.rate.is_some();
         if self.deployed.version.is_none() && !is_restricted && self.preload.is_none() {
             self.preload = preload::start(&draft, &inputs, self.verwalter, self.application)?;
         }
@@ -252,15 +231,15 @@ impl Deployment<'_> {
         let needs_confirmation = !self.is_confirmed && !self.upgrade_notes.is_empty();
         let confirm = || self.confirm_upgrade();
         let confirm = needs_confirmation.then_some(&confirm as export::Confirmation);
-        let mut options = self.options.clone();
-        for name in file
+        let detached = file
             .accepted_once
             .iter()
-            .filter_map(|entry| entry.strip_prefix(DETACH_PREFIX))
-        {
-            options.extend([DETACH_OPTION, name].map(OsString::from));
-        }
-        let status = export::upload(&plan, &sources, &inputs, self.verwalter, options, confirm)?;
+            .filter_map(|entry| entry.strip_prefix(DETACH_PREFIX));
+        let target = self.copy.unwrap_or(self.application);
+        let arguments = self
+            .options
+            .upload_arguments(target, detached.map(String::from).collect());
+        let status = export::upload(&plan, &sources, &inputs, self.verwalter, arguments, confirm)?;
         self.moved_tags.report(self.application);
         Ok(Some(status))
     }
@@ -284,7 +263,7 @@ impl Deployment<'_> {
         let mut config = file.config.clone();
         let selection = config.compose.get_or_insert_default();
         let is_in_subdirectory = self.project.variable_source.default_dir.iter().next().is_some();
-        let is_dry_run = self.options.iter().any(|option| option == "--dry-run");
+        let is_dry_run = self.options.dry_run;
         if !is_in_subdirectory || is_dry_run || self.deployed.version.is_some() || !selection.files.is_empty()
         {
             return Ok(());

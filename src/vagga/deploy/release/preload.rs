@@ -4,11 +4,11 @@
 //! The upload is silent, and its result is not needed: the release sends every block that the node still lacks.
 
 use std::collections::BTreeMap;
-use std::ffi::OsString;
 use std::fs::File;
 use std::os::fd::AsFd;
 use std::time::Duration;
 
+use common::application::command_line::PreloadOptions;
 use sys::process::ChildWaitStatus;
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
 use vagga_base::ids;
@@ -31,9 +31,8 @@ pub fn start(
     verwalter: &VerwalterInvocation,
     application: &str,
 ) -> Result<Option<BackgroundTask>, VaggaError> {
-    let mut command = vec!["verwalter".into(), "app".into(), "preload".into()];
-    command.extend(verwalter.options()?);
-    command.push(application.into());
+    // The background task must use the connection of this process.
+    verwalter.shared_access()?;
     let project = &inputs.project;
     let bases = draft.containers().into_iter().filter_map(|name| {
         Some((
@@ -43,7 +42,7 @@ pub fn start(
     });
     let bases = bases.collect();
     Ok(BackgroundTask::start(|| {
-        upload_all(bases, inputs, verwalter, &command).is_err().into()
+        upload_all(bases, inputs, verwalter, application).is_err().into()
     }))
 }
 
@@ -52,7 +51,7 @@ fn upload_all(
     mut bases: BTreeMap<String, &VaggaContainerConfig>,
     inputs: &ReleaseBuildInputs,
     verwalter: &VerwalterInvocation,
-    command: &[OsString],
+    application: &str,
 ) -> Result<(), VaggaError> {
     let null = File::options()
         .write(true)
@@ -67,9 +66,13 @@ fn upload_all(
             let Some(layer) = find_pulled_layer(inputs.public_storage(), &reference) else {
                 continue;
             };
-            let argv = [command, &[layer.image_digest.into(), layer.dir.into()]].concat();
+            let options = PreloadOptions {
+                digest: layer.image_digest,
+                dir: layer.dir,
+            };
+            let arguments = verwalter.app_arguments("preload", application, options)?;
             let ids = ids::maps_for(&container.uids, &container.gids)?;
-            if run_with_image_ids(&verwalter.program, &argv, &ids)? != ChildWaitStatus::Exited(0) {
+            if run_with_image_ids(&verwalter.program, &arguments, &ids)? != ChildWaitStatus::Exited(0) {
                 return Ok(());
             }
             bases.remove(&reference);

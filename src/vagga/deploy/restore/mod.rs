@@ -6,12 +6,14 @@ mod targets;
 
 use std::process::Stdio;
 
+use common::application::command_data::{BackupListing, ListedBackup};
+use common::application::command_line::{
+    BackupQueryOptions, BackupsOptions, DumpOptions, PointInTimeOptions,
+};
 use common::cli::output::print_stderr;
 use common::cli::units;
-use serde_derive::Deserialize;
 use sys::time::UnixTime;
 
-use self::owners::BackupIdRange;
 use self::targets::RestoreTarget;
 use super::verwalter::VerwalterInvocation;
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
@@ -24,39 +26,9 @@ pub struct LocalRestoreRequest<'a> {
     pub application: &'a str,
     /// The start of a backup's ID. The default is the latest backup.
     pub id: Option<&'a str>,
-    /// The values of `--at` and `--other-volumes`, which verwalter interprets.
-    pub at: Option<&'a str>,
-    pub other_volumes: Option<&'a str>,
+    pub time: PointInTimeOptions,
     pub is_confirmed: bool,
     pub build_mode: ContainerRebuildPolicy,
-}
-
-/// The output of `verwalter app backups --json`.
-#[derive(Deserialize)]
-struct BackupListing {
-    latest: Option<String>,
-    errors: std::collections::BTreeMap<String, String>,
-    backups: Vec<ListedBackup>,
-    at: Option<ListedTime>,
-}
-
-/// The time to which PostgreSQL's log brings the backup.
-#[derive(Deserialize)]
-struct ListedTime {
-    time: UnixTime,
-    description: String,
-    release: String,
-}
-
-#[derive(Deserialize)]
-struct ListedBackup {
-    id: String,
-    time: UnixTime,
-    bytes: u64,
-    architecture: String,
-    volumes: Vec<String>,
-    uid_map: Vec<BackupIdRange>,
-    gid_map: Vec<BackupIdRange>,
 }
 
 pub fn run(project: &VaggaProject, request: &LocalRestoreRequest) -> Result<(), VaggaError> {
@@ -65,15 +37,15 @@ pub fn run(project: &VaggaProject, request: &LocalRestoreRequest) -> Result<(), 
     let storage = ProjectStorage::open(project)?;
     drop(lock_idle_project(&storage)?);
     let _restore_lock = staging::lock(project, &storage)?;
-    let mut options = vec!["--json"];
-    options.extend(request.at.into_iter().flat_map(|time| ["--at", time]));
-    options.extend(
-        request
-            .other_volumes
-            .into_iter()
-            .flat_map(|choice| ["--other-volumes", choice]),
-    );
-    let mut listing: BackupListing = verwalter.query("backups", &options, application, "the backups")?;
+    let options = BackupQueryOptions {
+        listing: BackupsOptions {
+            json: true,
+            ..BackupsOptions::default()
+        },
+        time: request.time.clone(),
+    };
+    let command = verwalter.app("backups", application, options)?;
+    let mut listing: BackupListing = verwalter.query(command, "", application, "the backups")?;
     let (at, backup) = (listing.at.take(), select(listing, request)?);
     let deployed = verwalter.describe(application)?;
     let targets = targets::find(project, &storage, request, &backup, &deployed)?;
@@ -174,12 +146,12 @@ fn download(
     log_until: Option<UnixTime>,
     targets: &[RestoreTarget],
 ) -> Result<(), VaggaError> {
-    let mut command = verwalter.app("dump")?;
-    command
-        .args(log_until.map(|time| format!("--at={}", time.as_secs())))
-        .args([application, &backup.id])
-        .stdin(Stdio::null())
-        .stdout(Stdio::piped());
+    let options = DumpOptions {
+        at: log_until.map(|time| time.as_secs().to_string()),
+        id: backup.id.clone(),
+    };
+    let mut command = verwalter.app("dump", application, options)?;
+    command.stdin(Stdio::null()).stdout(Stdio::piped());
     let mut dump = command.spawn().with_path("run", &verwalter.program)?;
     let unpacked = dump.stdout.take().map_or(Ok(()), |stream| {
         staging::unpack(stream, targets, log_until.is_some())

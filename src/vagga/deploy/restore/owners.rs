@@ -1,6 +1,6 @@
 //! Translates the host IDs in a backup to the file owners that a development service expects.
 
-use serde_derive::Deserialize;
+use common::lithos_config::ids::IdMappingConfig;
 use sys::namespace::{UidGidMapRange, UserNamespaceIdMap};
 use vagga_base::failure::VaggaError;
 use vagga_base::ids;
@@ -11,13 +11,6 @@ use vagga_project::storage::ProjectStorage;
 use vagga_run::planning::image_command;
 
 use super::ListedBackup;
-
-#[derive(Deserialize)]
-pub struct BackupIdRange {
-    inside: u32,
-    outside: u32,
-    count: u32,
-}
 
 /// The effect of the nested user namespace that some services have only in development.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -102,16 +95,12 @@ impl OwnerTranslation {
                 group = NestedId::SwappedWithRoot(resolved.group_id);
             }
         }
-        let to_range = |&BackupIdRange {
-                            inside,
-                            outside,
-                            count,
-                        }: &BackupIdRange| UidGidMapRange {
-            inside,
-            outside,
-            count,
+        let to_range = |range: &IdMappingConfig| UidGidMapRange {
+            inside: range.inside,
+            outside: range.outside,
+            count: range.count,
         };
-        let translation = |ranges: &[BackupIdRange], nested, container, unpacker| IdTranslation {
+        let translation = |ranges: &[IdMappingConfig], nested, container, unpacker| IdTranslation {
             production: UserNamespaceIdMap(ranges.iter().map(to_range).collect()),
             nested,
             container,

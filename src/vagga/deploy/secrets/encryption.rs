@@ -4,6 +4,8 @@ use std::io::Write;
 use std::path::Path;
 use std::process::Stdio;
 
+use common::application::command_line::EncryptOptions;
+use common::cli::ToArgs;
 use common::config::document::normalize_relative;
 use vagga_base::failure::{IoErrorContextExt, VaggaError, exit};
 use vagga_base::fetch::digest::hex;
@@ -116,7 +118,13 @@ pub fn encrypt(
     plaintexts: &ValuesByName,
     previous: &ValuesByName,
 ) -> Result<ValuesByName, VaggaError> {
-    let mut encrypted = convert(verwalter, &["encrypt", "--json"], file, plaintexts)?;
+    let mut encrypted = convert(
+        verwalter,
+        "encrypt",
+        EncryptOptions { json: true },
+        file,
+        plaintexts,
+    )?;
     encrypted.retain(|_, value| ciphertext::is_encrypted(value));
     if !encrypted.keys().eq(plaintexts.keys()) {
         return Err(VaggaError::new(format!(
@@ -141,7 +149,7 @@ pub fn decrypt(
     file: &ApplicationDeployFile,
     secrets: &ValuesByName,
 ) -> Result<ValuesByName, VaggaError> {
-    let plaintexts = convert(verwalter, &["decrypt"], file, secrets)?;
+    let plaintexts = convert(verwalter, "decrypt", (), file, secrets)?;
     if !plaintexts.keys().eq(secrets.keys()) {
         return Err(VaggaError::new(format!(
             "cannot decrypt the values of {}; see the error above",
@@ -172,26 +180,16 @@ pub fn plaintext(
 /// Passes `values` through `verwalter app`. The result is empty if that command fails.
 fn convert(
     verwalter: &VerwalterInvocation,
-    arguments: &[&str],
+    subcommand: &str,
+    options: impl ToArgs,
     file: &ApplicationDeployFile,
     values: &ValuesByName,
 ) -> Result<ValuesByName, VaggaError> {
-    let ([subcommand, options @ ..], false) = (arguments, values.is_empty()) else {
+    if values.is_empty() {
         return Ok(ValuesByName::new());
-    };
-    let mut command = verwalter.app(subcommand)?;
-    command
-        .args(options)
-        .arg(&file.application)
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped());
-    let mut child = command.spawn().with_path("run", &verwalter.program)?;
-    // If verwalter exits without reading, its exit code reports the failure.
-    let _ = child
-        .stdin
-        .take()
-        .map(|mut input| input.write_all(serde_json::json!(values).to_string().as_bytes()));
-    let output = child.wait_with_output().with_path("run", &verwalter.program)?;
+    }
+    let command = verwalter.app(subcommand, &file.application, options)?;
+    let output = verwalter.run_piped(command, &serde_json::json!(values).to_string())?;
     let converted = serde_json::from_slice(&output.stdout).ok();
     Ok(converted.filter(|_| output.status.success()).unwrap_or_default())
 }

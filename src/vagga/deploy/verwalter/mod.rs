@@ -9,13 +9,17 @@ use std::io::{self, Write};
 use std::os::fd::AsFd;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::{Command, Output, Stdio};
 
+use common::application::command_data::ApplicationDescription;
+use common::application::command_line::{ApplicationCommand, ClusterAccess, ConnectOptions, DescribeOptions};
+use common::application::deploy_arguments::DeployArguments;
 use common::application::process::DeployedApplication;
+use common::cli::ToArgs;
 use common::daemon::executable;
 use common::lithos_config::checkout::{ConflictsByVolume, FileTree};
 use common::secrets::SecretFingerprints;
-use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use sys::process::{ChildWaitOptions, ChildWaitStatus, ProcessSpawnOptions, spawn, wait};
 
 use super::verwalter::shared_connection::SharedSshConnection;
@@ -24,17 +28,10 @@ use vagga_base::ids::ContainerIdMaps;
 use vagga_base::sandbox;
 use vagga_project::config::settings_files;
 
-fn unreadable_output(subject: &str, application: &str, error: &serde_json::Error) -> VaggaError {
-    VaggaError::new(format!("cannot read {subject} of {application}: {error}"))
-        .with_hint("install vagga and verwalter from the release that the nodes run")
-}
-
 /// The `verwalter` program, and the options with which it reaches the cluster.
 pub struct VerwalterInvocation {
     pub program: PathBuf,
-    destinations: Vec<String>,
-    /// The options `--key` and `--known-hosts`.
-    credentials: Vec<OsString>,
+    access: ClusterAccess,
     is_for_upload: bool,
     connection: OnceCell<SharedSshConnection>,
     fingerprints: OnceCell<SecretFingerprints>,
@@ -59,28 +56,21 @@ impl VerwalterInvocation {
         std::fs::File::open(key).map_err(|e| {
             VaggaError::io("read the deploy key", key, &e).with_hint("check deploy-key in ~/.vagga.yaml")
         })?;
-        VerwalterInvocation::with_destinations(&settings.destinations, key, settings.known_hosts.as_deref())
+        VerwalterInvocation::with_access(ClusterAccess {
+            destinations: settings.destinations,
+            key: settings.key,
+            known_hosts: settings.known_hosts,
+        })
     }
 
-    pub fn with_destinations(
-        destinations: &[String],
-        key: &Path,
-        known_hosts: Option<&Path>,
-    ) -> Result<VerwalterInvocation, VaggaError> {
+    pub fn with_access(access: ClusterAccess) -> Result<VerwalterInvocation, VaggaError> {
         let program = find_program().ok_or_else(|| {
             VaggaError::new("--on needs the program verwalter, which is neither next to vagga nor in PATH")
                 .with_hint("install verwalter from the same release as vagga")
         })?;
-        let mut credentials = vec!["--key".into(), key.into()];
-        credentials.extend(
-            known_hosts
-                .iter()
-                .flat_map(|file| ["--known-hosts".into(), file.into()]),
-        );
         Ok(VerwalterInvocation {
             program,
-            destinations: destinations.into(),
-            credentials,
+            access,
             is_for_upload: false,
             connection: OnceCell::new(),
             fingerprints: OnceCell::new(),
@@ -96,41 +86,72 @@ impl VerwalterInvocation {
     }
 
     /// Returns the options with which a child process reaches the cluster while this value exists.
-    pub fn options(&self) -> Result<Vec<OsString>, VaggaError> {
-        let mut direct = self.options_for(&self.destinations);
-        let connection = match self.connection.get() {
-            Some(connection) => connection,
-            None if self.destinations.iter().any(|to| to.starts_with("ssh://")) => {
-                direct.extend(self.is_for_upload.then(|| "--no-compression".into()));
-                let started = SharedSshConnection::start(&self.program, &direct)?;
-                self.connection.get_or_init(|| started)
-            }
-            None => return Ok(direct),
-        };
-        Ok(self.options_for(std::slice::from_ref(&connection.destination)))
+    pub fn shared_access(&self) -> Result<ClusterAccess, VaggaError> {
+        let mut access = self.access.clone();
+        if self.connection.get().is_none() && access.destinations.iter().any(|to| to.starts_with("ssh://")) {
+            let options = ConnectOptions {
+                access: access.clone(),
+                no_compression: self.is_for_upload,
+            };
+            let started = SharedSshConnection::start(&self.program, &options)?;
+            self.connection.get_or_init(|| started);
+        }
+        if let Some(connection) = self.connection.get() {
+            access.destinations = vec![connection.destination.clone()];
+        }
+        Ok(access)
     }
 
-    fn options_for(&self, destinations: &[String]) -> Vec<OsString> {
-        let to = destinations.iter().flat_map(|to| ["--to".into(), to.into()]);
-        to.chain(self.credentials.iter().cloned()).collect()
+    /// Returns the arguments of `verwalter app SUBCOMMAND`.
+    pub fn app_arguments(
+        &self,
+        subcommand: &str,
+        application: &str,
+        options: impl ToArgs,
+    ) -> Result<Vec<String>, VaggaError> {
+        Ok(app_arguments(
+            subcommand,
+            self.shared_access()?,
+            application,
+            options,
+        ))
     }
 
-    /// Returns the command `verwalter app SUBCOMMAND`, to which the caller adds the remaining arguments.
-    pub fn app(&self, subcommand: &str) -> Result<Command, VaggaError> {
+    pub fn app(
+        &self,
+        subcommand: &str,
+        application: &str,
+        options: impl ToArgs,
+    ) -> Result<Command, VaggaError> {
         let mut command = Command::new(&self.program);
-        command.args(["app", subcommand]).args(self.options()?);
+        command.args(self.app_arguments(subcommand, application, options)?);
         Ok(command)
+    }
+
+    /// Runs the command `deploy` of `program`, which reads the images with their `ids`.
+    pub fn deploy(
+        &self,
+        program: &Path,
+        mut arguments: DeployArguments,
+        ids: &ContainerIdMaps,
+    ) -> Result<ChildWaitStatus, VaggaError> {
+        arguments.access = self.shared_access()?;
+        run_with_image_ids(
+            program,
+            &[vec!["deploy".into()], arguments.to_args()].concat(),
+            ids,
+        )
     }
 
     /// Returns the release that `application` runs. verwalter prints the reason for a failure.
     pub fn describe(&self, application: &str) -> Result<DeployedApplication, VaggaError> {
-        let subject = "the running release";
-        let description: serde_json::Value = self.query("describe", &["--files"], application, subject)?;
-        if let Ok(fingerprints) = SecretFingerprints::deserialize(&description["fingerprints"]) {
+        let command = self.app("describe", application, DescribeOptions { files: true })?;
+        let description: ApplicationDescription =
+            self.query(command, "", application, "the running release")?;
+        if let Some(fingerprints) = description.fingerprints {
             self.fingerprints.get_or_init(|| fingerprints);
         }
-        DeployedApplication::deserialize(&description)
-            .map_err(|e| unreadable_output(subject, application, &e))
+        Ok(description.deployed)
     }
 
     /// The result is cached, because one invocation serves one application and its copies, which share their key.
@@ -138,21 +159,9 @@ impl VerwalterInvocation {
         if let Some(fingerprints) = self.fingerprints.get() {
             return Ok(fingerprints);
         }
-        let fingerprints = self.query("fingerprint-key", &[], application, "the fingerprint key")?;
+        let command = self.app("fingerprint-key", application, ())?;
+        let fingerprints = self.query(command, "", application, "the fingerprint key")?;
         Ok(self.fingerprints.get_or_init(|| fingerprints))
-    }
-
-    /// Returns the JSON output of `verwalter app SUBCOMMAND`. `subject` names that output in errors.
-    pub fn query<T: serde::de::DeserializeOwned>(
-        &self,
-        subcommand: &str,
-        options: &[&str],
-        application: &str,
-        subject: &str,
-    ) -> Result<T, VaggaError> {
-        let mut command = self.app(subcommand)?;
-        command.args(options);
-        self.read_output(command, "", application, subject)
     }
 
     /// Returns the files that both a service and the `trees` of a new release have changed.
@@ -162,43 +171,66 @@ impl VerwalterInvocation {
         trees: &BTreeMap<&String, &FileTree>,
     ) -> Result<ConflictsByVolume, VaggaError> {
         let input = serde_json::json!(trees).to_string();
-        self.read_output(self.app("conflicts")?, &input, application, "the changed files")
+        let command = self.app("conflicts", application, ())?;
+        self.query(command, &input, application, "the changed files")
     }
 
-    fn read_output<T: serde::de::DeserializeOwned>(
-        &self,
-        mut command: Command,
-        input: &str,
-        application: &str,
-        subject: &str,
-    ) -> Result<T, VaggaError> {
-        command
-            .arg(application)
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped());
+    /// Runs `command` with `input` on its standard input.
+    pub fn run_piped(&self, mut command: Command, input: &str) -> Result<Output, VaggaError> {
+        command.stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut child = command.spawn().with_path("run", &self.program)?;
         // verwalter reads all input before it prints anything. If it exits earlier, its status shows the failure.
         let _ = child
             .stdin
             .take()
             .map(|mut stdin| stdin.write_all(input.as_bytes()));
-        let output = child.wait_with_output().with_path("run", &self.program)?;
+        child.wait_with_output().with_path("run", &self.program)
+    }
+
+    /// Returns the JSON output of `command`. `subject` names that output in errors.
+    pub fn query<T: DeserializeOwned>(
+        &self,
+        command: Command,
+        input: &str,
+        application: &str,
+        subject: &str,
+    ) -> Result<T, VaggaError> {
+        let output = self.run_piped(command, input)?;
         if !output.status.success() {
             let message = format!("cannot get {subject} of {application}; see the error above");
             // `deploy` exits with this code whenever verwalter cannot reach the cluster or is refused.
             return Err(VaggaError::new(message).with_exit(1));
         }
-        serde_json::from_slice(&output.stdout).map_err(|e| unreadable_output(subject, application, &e))
+        serde_json::from_slice(&output.stdout).map_err(|e| {
+            VaggaError::new(format!("cannot read {subject} of {application}: {e}"))
+                .with_hint("install vagga and verwalter from the release that the nodes run")
+        })
     }
 
     /// Replaces vagga with `verwalter app SUBCOMMAND`, which then has the terminal and receives all signals.
-    pub fn exec_app(&self, subcommand: &str, arguments: &[String]) -> VaggaError {
-        let mut command = Command::new(&self.program);
-        command
-            .args(["app", subcommand])
-            .args(self.options_for(&self.destinations));
-        VaggaError::io("run", &self.program, &command.args(arguments).exec())
+    pub fn exec_app(&self, subcommand: &str, application: &str, options: impl ToArgs) -> VaggaError {
+        let arguments = app_arguments(subcommand, self.access.clone(), application, options);
+        VaggaError::io(
+            "run",
+            &self.program,
+            &Command::new(&self.program).args(arguments).exec(),
+        )
     }
+}
+
+fn app_arguments(
+    subcommand: &str,
+    access: ClusterAccess,
+    application: &str,
+    options: impl ToArgs,
+) -> Vec<String> {
+    let application = application.into();
+    let command = ApplicationCommand {
+        access,
+        application,
+        options,
+    };
+    [vec!["app".into(), subcommand.into()], command.to_args()].concat()
 }
 
 fn find_program() -> Option<PathBuf> {
@@ -226,15 +258,16 @@ pub fn known_applications() -> Vec<String> {
 /// sees the same file owners as the container.
 pub fn run_with_image_ids(
     program: &Path,
-    argv: &[OsString],
+    arguments: &[String],
     ids: &ContainerIdMaps,
 ) -> Result<ChildWaitStatus, VaggaError> {
     // Duplicate stdout now, because it is redirected to stderr in the namespaced child process.
     let out = io::stdout().as_fd().try_clone_to_owned();
     let out = out.map_err(|e| VaggaError::new(format!("cannot use stdout: {e}")))?;
+    let name = program.file_name().map(OsString::from);
     let start = ProcessSpawnOptions {
         program,
-        argv,
+        argv: &Vec::from_iter(name.into_iter().chain(arguments.iter().map(OsString::from))),
         env: &Vec::from_iter(std::env::vars_os()),
         descriptors: &[(out.as_fd(), 1)],
         signals_to_reset: 0,

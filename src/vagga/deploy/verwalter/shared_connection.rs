@@ -1,10 +1,11 @@
 //! Shares one SSH connection between the `verwalter` processes of a command.
 
-use std::ffi::OsString;
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
+use common::application::command_line::ConnectOptions;
+use common::cli::ToArgs;
 use vagga_base::failure::{IoErrorContextExt, VaggaError, exit};
 
 /// A running `verwalter app connect`, which logs in when the first process needs the connection.
@@ -15,12 +16,11 @@ pub struct SharedSshConnection {
 }
 
 impl SharedSshConnection {
-    /// `options` are `--to`, `--key` and `--known-hosts` with their values.
-    pub fn start(verwalter: &Path, options: &[OsString]) -> Result<SharedSshConnection, VaggaError> {
+    pub fn start(verwalter: &Path, options: &ConnectOptions) -> Result<SharedSshConnection, VaggaError> {
         let mut command = Command::new(verwalter);
         command
             .args(["app", "connect"])
-            .args(options)
+            .args(options.to_args())
             .stdin(Stdio::piped())
             .stdout(Stdio::piped());
         let mut process = command.spawn().with_path("run", verwalter)?;

@@ -5,20 +5,23 @@ use std::io::IsTerminal;
 use std::process::Stdio;
 use std::time::Duration;
 
+use common::application::command_data::{BackupListing, ListedTime};
+use common::application::command_line::{
+    BackupOptions, BackupQueryOptions, DumpOptions, PointInTimeOptions, RestoreOptions,
+};
 use common::cli::columns::table;
 use common::cli::output::print_stderr;
-use common::cli::{ParsedArgs, phases, units};
+use common::cli::{phases, units};
 use sys::time::UnixTime;
 use verwalter_model::application::data::ReleaseChoice;
 use verwalter_model::distribution::rollback_secrets::EXIT_OUTDATED_IMAGE;
-use verwalter_model::failure::{CommandFailure, CommandResult, print_text};
+use verwalter_model::failure::{CommandFailure, CommandResult, print_json, print_text};
 use verwalter_model::schedule::diff::sanitize_for_terminal;
 use verwalter_model::ssh::requests::{ApplicationSshAction, DataCommand, RestoreRequest};
 use verwalter_node::backups::catalog::{BackupCatalog, VolumeBackup};
 use verwalter_node::backups::wal::catalog::LogCatalog;
 
 use super::data_release::{self, ReleasePolicy};
-use super::flags::VerwalterAppOption;
 use super::point_in_time::{self, TimeRequest};
 use super::tables::format_time;
 use super::target::{ApplicationClusterView, ApplicationTarget};
@@ -34,40 +37,70 @@ pub struct DataClient {
     pub view: ApplicationClusterView,
 }
 
-pub fn main(parsed: &ParsedArgs<VerwalterAppOption>, target: ApplicationTarget) -> CommandResult {
-    let at = TimeRequest::from_options(parsed)?;
-    let client = DataClient::connect(target)?;
-    match parsed.positional(0) {
-        "backup" => client.run(
-            client.data_node()?,
-            DataCommand::Backup {
-                with_check: parsed.has(VerwalterAppOption::Check),
-                only_if_outdated: false,
-            },
-        ),
-        "dump" => {
-            let id = parsed.positional(2).into();
-            let command = match at {
-                Some(at) => DataCommand::DumpLog { id, time: at.time },
-                None => DataCommand::Dump { id },
-            };
-            client.run(client.any_node(), command)
-        }
-        "restore" => restore(parsed, &client, at),
-        _ if at.is_some() => at.map_or(Ok(()), |at| print_recovery_point(parsed, &client, &at)),
-        _ if parsed.has(VerwalterAppOption::Download) || parsed.positionals.len() > 2 => {
-            download(parsed, &client)
-        }
-        _ if parsed.has(VerwalterAppOption::Json) => {
+pub fn back_up(target: &ApplicationTarget, options: BackupOptions) -> CommandResult {
+    let client = DataClient::connect(target.clone())?;
+    let command = DataCommand::Backup {
+        with_check: options.check,
+        only_if_outdated: false,
+    };
+    client.run(client.data_node()?, command)
+}
+
+pub fn dump(target: &ApplicationTarget, DumpOptions { at, id }: DumpOptions) -> CommandResult {
+    let options = PointInTimeOptions {
+        at,
+        other_volumes: None,
+    };
+    let command = match TimeRequest::from_options(&options, false)? {
+        Some(at) => DataCommand::DumpLog { id, time: at.time },
+        None => DataCommand::Dump { id },
+    };
+    let client = DataClient::connect(target.clone())?;
+    client.run(client.any_node(), command)
+}
+
+pub fn list_backups(
+    target: &ApplicationTarget,
+    BackupQueryOptions { listing, time }: BackupQueryOptions,
+) -> CommandResult {
+    let at = TimeRequest::from_options(&time, false)?;
+    let client = DataClient::connect(target.clone())?;
+    let misuse = match (at, listing.download) {
+        (Some(at), None) if listing.json => return print_recovery_point(&client, &at),
+        (Some(_), _) => "--at requires --json, and cannot be combined with --download",
+        (None, None) if listing.id.is_some() => "the ID of a backup requires --download",
+        (None, None) if listing.json => {
             let mut catalog = client.catalog()?;
             catalog
                 .backups
                 .iter_mut()
                 .for_each(VolumeBackup::merge_generations);
-            print_text(&format!("{:#}\n", serde_json::json!(catalog)))
+            return print_listing(catalog, None);
         }
-        _ => print_backups(&client),
-    }
+        (None, None) => return print_backups(&client),
+        (None, Some(_)) if listing.json => "--download cannot be combined with --json",
+        (None, Some(_)) if std::io::stdout().is_terminal() => {
+            "--download writes to standard output; redirect it with `> FILE`"
+        }
+        (None, Some(path)) => {
+            return client.run(client.any_node(), DataCommand::Download { id: listing.id, path });
+        }
+    };
+    Err(CommandFailure::usage(misuse))
+}
+
+fn print_listing(catalog: BackupCatalog, at: Option<ListedTime>) -> CommandResult {
+    let BackupCatalog {
+        latest,
+        backups,
+        errors,
+    } = catalog;
+    print_json(&BackupListing {
+        latest,
+        backups,
+        errors,
+        at,
+    })
 }
 
 impl DataClient {
@@ -252,16 +285,7 @@ fn print_backups(client: &DataClient) -> CommandResult {
 }
 
 /// Prints the catalog with only the base for a time, and with only the volumes to replace, for `vagga restore --from`.
-fn print_recovery_point(
-    parsed: &ParsedArgs<VerwalterAppOption>,
-    client: &DataClient,
-    at: &TimeRequest,
-) -> CommandResult {
-    if !parsed.has(VerwalterAppOption::Json) || parsed.has(VerwalterAppOption::Download) {
-        return Err(CommandFailure::usage(
-            "--at requires --json, and cannot be combined with --download",
-        ));
-    }
+fn print_recovery_point(client: &DataClient, at: &TimeRequest) -> CommandResult {
     let (catalog, log) = (client.catalog()?, client.log_catalog(Some(at.time))?);
     let point = at.find(
         &client.target.application,
@@ -277,61 +301,37 @@ fn print_recovery_point(
     backup
         .volumes
         .retain(|name| volumes.is_empty() || volumes.contains(name));
-    let at = serde_json::json!({
-        "time": point.time,
-        "description": point_in_time::describe(&point, &volumes),
-        "release": point.release.describe(),
-    });
-    print_text(&format!(
-        "{:#}\n",
-        serde_json::json!({"latest": backup.id, "backups": [backup], "errors": {}, "at": at})
-    ))
-}
-
-fn download(parsed: &ParsedArgs<VerwalterAppOption>, client: &DataClient) -> CommandResult {
-    let path = match parsed.last(VerwalterAppOption::Download) {
-        None => Err("the ID of a backup requires --download"),
-        Some(_) if parsed.has(VerwalterAppOption::Json) => Err("--download cannot be combined with --json"),
-        Some(_) if std::io::stdout().is_terminal() => {
-            Err("--download writes to standard output; redirect it with `> FILE`")
-        }
-        Some(path) => Ok(path.into()),
+    let at = ListedTime {
+        time: point.time,
+        description: point_in_time::describe(&point, &volumes),
+        release: point.release.describe(),
     };
-    let (id, path) = (
-        parsed.positionals.get(2).cloned(),
-        path.map_err(CommandFailure::usage)?,
-    );
-    client.run(client.any_node(), DataCommand::Download { id, path })
+    let catalog = BackupCatalog {
+        latest: Some(backup.id.clone()),
+        backups: vec![backup],
+        errors: Default::default(),
+    };
+    print_listing(catalog, Some(at))
 }
 
-fn restore(
-    parsed: &ParsedArgs<VerwalterAppOption>,
-    client: &DataClient,
-    at: Option<TimeRequest>,
-) -> CommandResult {
+pub fn restore(target: &ApplicationTarget, options: RestoreOptions) -> CommandResult {
+    let at = TimeRequest::from_options(&options.time, !options.volumes.is_empty())?;
+    let client = &DataClient::connect(target.clone())?;
     let (application, node) = (&client.target.application, client.data_node()?);
-    let (id, source) = (parsed.positionals.get(2), parsed.last(VerwalterAppOption::From));
-    let allows_empty_volumes = parsed.has(VerwalterAppOption::AllowEmptyVolumes);
-    let volumes = BTreeSet::from_iter(parsed.values(VerwalterAppOption::Volume));
-    if !volumes.is_empty()
-        && (parsed.has(VerwalterAppOption::Undo)
-            || parsed.has(VerwalterAppOption::WithRelease)
-            || allows_empty_volumes)
-    {
+    let (id, source) = (options.id.as_ref(), options.from.as_deref());
+    let allows_empty_volumes = options.allows_empty_volumes;
+    let volumes = BTreeSet::from_iter(options.volumes.iter().cloned());
+    if !volumes.is_empty() && (options.undo || options.with_release || allows_empty_volumes) {
         return Err(CommandFailure::usage(
             "--volume cannot be combined with --undo, --with-release or --allow-empty-volumes",
         ));
     }
-    if at.is_some() && (id.is_some() || parsed.has(VerwalterAppOption::Undo)) {
+    if at.is_some() && (id.is_some() || options.undo) {
         return Err(CommandFailure::usage(
             "--at cannot be combined with the ID of a backup, or with --undo",
         ));
     }
-    let policy = ReleasePolicy::from_options(
-        parsed.has(VerwalterAppOption::WithRelease),
-        parsed.has(VerwalterAppOption::DataOnly),
-        parsed.has(VerwalterAppOption::Yes),
-    )?;
+    let policy = ReleasePolicy::from_options(options.with_release, options.data_only, options.yes)?;
     let data = client.view.overview.status.data.clone().unwrap_or_default();
     let parent = client
         .view
@@ -357,7 +357,7 @@ fn restore(
         print_text(&format!(
             "This stops {application} and replaces {replaced} on {node} with {replacement}.\n"
         ))?;
-        if parsed.has(VerwalterAppOption::Yes) {
+        if options.yes {
             return Ok(());
         }
         Ok(require_answer(
@@ -365,7 +365,7 @@ fn restore(
             application,
         )?)
     };
-    if parsed.has(VerwalterAppOption::Undo) {
+    if options.undo {
         let (Ok(generation), None) = (id.map(|text| text.parse().map_err(drop)).transpose(), source) else {
             return Err(CommandFailure::usage(
                 "--undo takes only the number that a restore has printed, and no --from",
@@ -381,7 +381,7 @@ fn restore(
                 id.map_or("the last restore".into(), |number| format!("restore {number}"))
             ),
         )?;
-        return run_with_secrets(parsed, release, |release| {
+        return run_with_secrets(&options, release, |release| {
             let command = DataCommand::Undo {
                 generation,
                 allows_empty_volumes,
@@ -391,12 +391,7 @@ fn restore(
         });
     }
     let source = source.unwrap_or(application);
-    let other = (source != application).then(|| {
-        DataClient::connect(ApplicationTarget {
-            application: source.into(),
-            ..client.target.clone()
-        })
-    });
+    let other = (source != application).then(|| DataClient::connect(target.for_application(source)));
     let other = other.transpose()?;
     let origin = other.as_ref().unwrap_or(client);
     let (catalog, log) = (
@@ -429,7 +424,7 @@ fn restore(
         )?;
     }
     if source != application && client.view.overview.status.copy.is_none() {
-        if !parsed.has(VerwalterAppOption::Unsealed) {
+        if !options.unsealed {
             return Err(CommandFailure::new(format!(
                 "{application} is not sealed, so it could repeat the payments, mail and webhooks in the data of {source}; \
                  nothing was changed"
@@ -470,7 +465,7 @@ fn restore(
         data_release::choose(&client.view, &wanted.unwrap_or_default(), policy)?
     };
     confirm(&volumes, &format!("{source}'s {replacement}"))?;
-    run_with_secrets(parsed, release, |release| {
+    run_with_secrets(&options, release, |release| {
         let request = RestoreRequest {
             source: source.into(),
             id: backup.id.clone(),
@@ -485,16 +480,16 @@ fn restore(
 
 /// Runs a restore. If the node refuses an image with a replaced secret, a person may choose the earlier secrets.
 fn run_with_secrets(
-    parsed: &ParsedArgs<VerwalterAppOption>,
+    options: &RestoreOptions,
     mut choice: ReleaseChoice,
     run: impl Fn(ReleaseChoice) -> CommandResult,
 ) -> CommandResult {
-    choice.restores_secrets = parsed.has(VerwalterAppOption::RestoreSecrets);
+    choice.restores_secrets = options.restores_secrets;
     let result = run(choice.clone());
     let is_outdated = result
         .as_ref()
         .is_err_and(|failure| failure.exit_code() == EXIT_OUTDATED_IMAGE);
-    let can_ask = !parsed.has(VerwalterAppOption::Yes) && std::io::stdin().is_terminal();
+    let can_ask = !options.yes && std::io::stdin().is_terminal();
     if is_outdated && can_ask && ask_for_earlier_secrets("")? {
         choice.restores_secrets = true;
         return run(choice);

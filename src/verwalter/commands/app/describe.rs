@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use cluster::api_client::{DaemonApiClient, parse_json_response};
+use common::application::command_data::ApplicationDescription;
 use common::application::process::{BUILD_CONTEXT_VARIABLE, DeployedApplication, ReleaseProcessKind};
 use common::image::architecture::HOST_ARCHITECTURE;
 use common::secrets::SecretFingerprints;
-use serde_derive::Serialize;
 use sys::deadline;
 use sys::time::MonotonicTime;
 use verwalter_model::distribution::manifest::ReleaseManifest;
@@ -24,26 +24,13 @@ use crate::deploy::{architecture, read_key};
 const TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The output of `describe`. It includes that of `fingerprint-key`, which saves a deployment one SSH session.
-#[derive(Serialize)]
-pub struct ApplicationDescription {
-    #[serde(flatten)]
-    deployed: DeployedApplication,
-    /// `None` if the key cannot be decrypted, which `fingerprint-key` then reports.
-    fingerprints: Option<SecretFingerprints>,
-}
-
 pub fn fetch(target: &ApplicationTarget, includes_files: bool) -> Result<ApplicationDescription, String> {
     // Over SSH, each client starts its own session on the node.
     let client = &mut target.connection.client(TIMEOUT)?;
     let mut deployed: DeployedApplication = fetch_first(target, client, "deployed")?;
     if let Some(parent) = deployed.copy_of {
-        let parent_target = ApplicationTarget {
-            application: parent.clone(),
-            ..target.clone()
-        };
         // The release does not replace the parent's instances, and the files of a copy are replaceable.
-        let mut description = fetch(&parent_target, false)?;
+        let mut description = fetch(&target.for_application(&parent), false)?;
         description.deployed.copy_of = Some(parent);
         return Ok(description);
     }

@@ -25,23 +25,22 @@ mod tables;
 pub mod target;
 mod top;
 
-use std::path::Path;
-
-pub use self::flags::TOOL;
-use self::flags::VerwalterAppOption;
 use common::application::cluster_settings::ClusterSettings;
-use common::cli::ParsedArgs;
-use common::cli::log_period::{self, LogPeriod};
-use common::container::overrides::ServiceSettingOverrides;
+use common::application::command_line::{
+    ApplicationCommand, ClusterAccess, ListOptions, LogsOptions, RollbackOptions,
+};
+use common::cli::log_period::LogPeriod;
 use verwalter_model::distribution::accept::DiskSpaceReserve;
 use verwalter_model::distribution::manifest::is_application_name;
 use verwalter_model::distribution::release::Release;
-use verwalter_model::failure::{CommandFailure, CommandResult, print_text, run_command};
+use verwalter_model::failure::{CommandFailure, CommandResult, print_json, print_text, run_command};
 use verwalter_model::ssh::requests::ApplicationLogQuery;
 use verwalter_node::backups::worker;
 use verwalter_node::host::daemon_dirs::VerwalterDaemonDirs;
 use verwalter_node::ssh_access::enter;
 
+use self::flags::AppCommand;
+pub use self::flags::TOOL;
 use self::logs::LogLineFormat;
 use self::target::ApplicationTarget;
 use crate::cluster_directory::clusters;
@@ -56,10 +55,82 @@ const DEFAULT_TAIL_LINES: usize = 100;
 
 /// Runs `verwalter app` and returns its exit code.
 pub fn main() -> i32 {
-    run_command(&TOOL, |parsed| match parsed.positional(0) {
-        "authorized-keys" => enter::print_authorized_keys(),
-        "enter" => enter::serve(parsed.positional(1)),
-        _ => run_on_workstation(&parsed),
+    run_command(&TOOL, |command| match command {
+        AppCommand::Ps(command) => run(command, print_processes),
+        AppCommand::Top(command) => run(command, top::run),
+        AppCommand::Releases(command) => run(command, print_releases),
+        AppCommand::Logs(command) => run(command, print_logs),
+        AppCommand::Run(command) => run(command, |target, options| {
+            run::run(
+                target,
+                &options.command,
+                &options.arguments,
+                options.overrides.resolve(),
+            )
+        }),
+        AppCommand::Exec(command) => run(command, |target, options| {
+            let arguments = [vec![options.program], options.arguments].concat();
+            run::exec(target, &options.service, &arguments, options.overrides.resolve())
+        }),
+        AppCommand::PortForward(command) => run(command, |target, options| {
+            let connect = || Ok(target.connection.clone());
+            port_forward::run(&target.application, &options.service, &options.ports, connect)
+        }),
+        AppCommand::Rollback(command) => run(command, roll_back),
+        AppCommand::Cancel(command) => run(command, |target, options| {
+            redeploy::run(
+                &deployment(target, options.wait)?,
+                RedeployAction::Cancel(options.job),
+            )
+        }),
+        AppCommand::Restart(command) => run(command, |target, options| {
+            redeploy::run(
+                &deployment(target, options.wait)?,
+                RedeployAction::Restart(options.service),
+            )
+        }),
+        AppCommand::Stop(command) => run(command, |target, options| {
+            stop::set_stopped(target, deployment(target, options.wait)?, &options.services, true)
+        }),
+        AppCommand::Start(command) => run(command, |target, options| {
+            stop::set_stopped(
+                target,
+                deployment(target, options.wait)?,
+                &options.services,
+                false,
+            )
+        }),
+        AppCommand::Backup(command) => run(command, data::back_up),
+        AppCommand::Backups(command) => run(command, data::list_backups),
+        AppCommand::Restore(command) => run(command, data::restore),
+        AppCommand::SetAside(command) => run(command, set_aside::run),
+        AppCommand::Dump(command) => run(command, data::dump),
+        AppCommand::Architecture(command) => run(command, |target, ()| {
+            print_text(&format!("{}\n", describe::fetch_architecture(target)?))
+        }),
+        AppCommand::Describe(command) => run(command, |target, options| {
+            print_json(&describe::fetch(target, options.files)?)
+        }),
+        AppCommand::FingerprintKey(command) => run(command, |target, ()| {
+            print_json_line(&describe::fetch_fingerprints(target)?)
+        }),
+        AppCommand::Encrypt(command) => run(command, |target, options| {
+            print_text(&encrypt::encrypt_stdin(target, options.json)?)
+        }),
+        AppCommand::Decrypt(command) => run(command, |target, ()| encrypt::decrypt_stdin(target)),
+        AppCommand::Conflicts(command) => run(command, |target, ()| {
+            print_json_line(&checkouts::find_conflicts(target)?)
+        }),
+        AppCommand::Preload(command) => run(command, |target, options| {
+            preload::run(target, &options.digest, &options.dir)
+        }),
+        AppCommand::Connect(options) => {
+            let login = select_login(options.access)?;
+            let credentials = SshCredentials::new(&login.key, login.known_hosts.as_deref())?;
+            sharing::serve(&login.destinations, credentials, !options.no_compression)
+        }
+        AppCommand::AuthorizedKeys => enter::print_authorized_keys(),
+        AppCommand::Enter(options) => enter::serve(&options.key),
     })
 }
 
@@ -74,211 +145,141 @@ pub fn backup_reserve() -> DiskSpaceReserve {
     rules.map_or(DiskSpaceReserve::Percent(10), |rules| rules.disk_reserve)
 }
 
-fn run_on_workstation(parsed: &ParsedArgs<VerwalterAppOption>) -> CommandResult {
-    let application = parsed.positional(1);
-    let is_sharing = parsed.positional(0) == "connect";
-    if !is_sharing && !is_application_name(application) {
+/// Connects to the application of `command`, and calls `work` with the command's own options.
+fn run<T>(
+    command: ApplicationCommand<T>,
+    work: impl FnOnce(&ApplicationTarget, T) -> CommandResult,
+) -> CommandResult {
+    let application = command.application;
+    if !is_application_name(&application) {
         return Err(
             CommandFailure::usage(format!("invalid application name {application:?}"))
                 .with_next_step("use lowercase letters, digits, `_`, `.` and `-`"),
         );
     }
-    let (destinations, key) = (
-        parsed.values(VerwalterAppOption::To),
-        parsed.last(VerwalterAppOption::Key),
-    );
+    let login = select_login(command.access)?;
+    let target = ApplicationTarget {
+        application,
+        connection: inventory::connect(&login.destinations, &login.key, login.known_hosts.as_deref())?,
+        known_hosts: login.known_hosts,
+        key_file: login.key,
+    };
+    work(&target, command.options)
+}
+
+fn select_login(access: ClusterAccess) -> Result<ClusterLogin, CommandFailure> {
     // vagga passes the destinations of its settings.
-    let is_from_settings = |settings: &ClusterSettings| settings.destinations == destinations;
+    let is_from_settings = |settings: &ClusterSettings| settings.destinations == access.destinations;
     if let Some(settings) = clusters::settings().ok().filter(is_from_settings) {
         clusters::warn_if_tools_differ(&settings);
     }
-    let login = match key {
-        _ if destinations.is_empty() && session::is_configured() => session::select_login(None)?,
-        Some(key) if !destinations.is_empty() => ClusterLogin {
-            destinations,
-            key: key.into(),
-            known_hosts: None,
-        },
-        _ => {
-            return Err(CommandFailure::usage(
-                "--to ADDRESS and --key FILE are required, except for the default cluster",
-            ));
+    match access.key {
+        key if access.destinations.is_empty() && session::is_configured() => {
+            let default = session::select_login(None)?;
+            Ok(ClusterLogin {
+                destinations: default.destinations,
+                key: key.unwrap_or(default.key),
+                known_hosts: access.known_hosts.or(default.known_hosts),
+            })
         }
-    };
-    let (destinations, key) = (login.destinations, key.map_or(login.key.as_path(), Path::new));
-    let known_hosts = parsed
-        .last(VerwalterAppOption::KnownHosts)
-        .map(Path::new)
-        .or(login.known_hosts.as_deref());
-    if is_sharing {
-        let compresses = !parsed.has(VerwalterAppOption::NoCompression);
-        return sharing::serve(&destinations, SshCredentials::new(key, known_hosts)?, compresses);
-    }
-    let target = ApplicationTarget {
-        application: application.into(),
-        connection: inventory::connect(&destinations, key, known_hosts)?,
-        known_hosts: known_hosts.map(Into::into),
-        key_file: key.into(),
-    };
-    let is_json = parsed.has(VerwalterAppOption::Json);
-    let overrides = ServiceSettingOverrides::from_options(
-        parsed.last(VerwalterAppOption::User),
-        parsed.last(VerwalterAppOption::WorkDir),
-        parsed.values(VerwalterAppOption::Env),
-    );
-    match parsed.positional(0) {
-        "ps" if is_json => print_text(&format!(
-            "{:#}\n",
-            tables::processes_json(application, &target.query()?)
-        )),
-        "ps" => print_text(&tables::processes_text(application, &target.query()?)),
-        "top" if let Some(since) = parsed.last(VerwalterAppOption::Since) => {
-            if !parsed.positionals_from(2).is_empty() {
-                return Err(CommandFailure::usage(
-                    "--since lists the pages of all services; omit the service".to_string(),
-                ));
-            }
-            let since = log_period::parse_option("--since", since).map_err(CommandFailure::usage)?;
-            top::print_pages(&target, since, is_json)
-        }
-        "top" => top::run(
-            &target,
-            parsed.positionals_from(2),
-            is_json,
-            parsed.has(VerwalterAppOption::NoStream),
-        ),
-        "releases" if is_json => print_text(&format!(
-            "{:#}\n",
-            tables::releases_json(&target.query()?.overview)
-        )),
-        "releases" => print_text(&tables::releases_text(application, &target.query()?.overview)),
-        "backup" | "backups" | "restore" | "dump" => data::main(parsed, target),
-        "logs" => print_logs(parsed, &target),
-        "run" => run::run(
-            &target,
-            parsed.positional(2),
-            parsed.positionals_from(3),
-            overrides,
-        ),
-        "exec" => run::exec(
-            &target,
-            parsed.positional(2),
-            parsed.positionals_from(3),
-            overrides,
-        ),
-        "port-forward" => port_forward::run(application, parsed.positional(2), parsed.positional(3), || {
-            Ok(target.connection)
+        Some(key) if !access.destinations.is_empty() => Ok(ClusterLogin {
+            destinations: access.destinations,
+            key,
+            known_hosts: access.known_hosts,
         }),
-        "set-aside" => set_aside::run(
-            &target,
-            parsed.positional(2),
-            parsed.has(VerwalterAppOption::Delete),
-        ),
-        "architecture" => print_text(&format!("{}\n", describe::fetch_architecture(&target)?)),
-        "describe" => {
-            let description = describe::fetch(&target, parsed.has(VerwalterAppOption::Files))?;
-            print_text(&format!("{:#}\n", serde_json::json!(description)))
-        }
-        "conflicts" => print_text(&format!(
-            "{}\n",
-            serde_json::json!(checkouts::find_conflicts(&target)?)
+        _ => Err(CommandFailure::usage(
+            "--to ADDRESS and --key FILE are required, except for the default cluster",
         )),
-        "fingerprint-key" => print_text(&format!(
-            "{}\n",
-            serde_json::json!(describe::fetch_fingerprints(&target)?)
-        )),
-        "preload" => preload::run(&target, parsed.positional(2), parsed.positional(3).as_ref()),
-        "encrypt" => print_text(&encrypt::encrypt_stdin(&target, is_json)?),
-        "decrypt" => encrypt::decrypt_stdin(&target),
-        _ => repeat_release(parsed, &target),
     }
 }
 
-fn print_logs(parsed: &ParsedArgs<VerwalterAppOption>, target: &ApplicationTarget) -> CommandResult {
-    let LogPeriod { since, until } = LogPeriod::parse(
-        parsed.last(VerwalterAppOption::Since),
-        parsed.last(VerwalterAppOption::Until),
-        parsed.has(VerwalterAppOption::Follow),
-    )
-    .map_err(CommandFailure::usage)?;
-    let has_default_tail = since.is_none() && !parsed.has(VerwalterAppOption::Tail);
-    let tail = match parsed.last(VerwalterAppOption::Tail) {
+fn print_json_line(value: &impl serde::Serialize) -> CommandResult {
+    print_text(&format!("{}\n", serde_json::json!(value)))
+}
+
+fn print_processes(target: &ApplicationTarget, options: ListOptions) -> CommandResult {
+    let view = target.query()?;
+    match options.json {
+        true => print_json(&tables::processes_json(&target.application, &view)),
+        false => print_text(&tables::processes_text(&target.application, &view)),
+    }
+}
+
+fn print_releases(target: &ApplicationTarget, options: ListOptions) -> CommandResult {
+    let report = target.query()?.overview;
+    match options.json {
+        true => print_json(&tables::releases_json(&report)),
+        false => print_text(&tables::releases_text(&target.application, &report)),
+    }
+}
+
+fn print_logs(target: &ApplicationTarget, LogsOptions { lines, names }: LogsOptions) -> CommandResult {
+    let LogPeriod { since, until } =
+        LogPeriod::parse(lines.since.as_deref(), lines.until.as_deref(), lines.follow)
+            .map_err(CommandFailure::usage)?;
+    let has_default_tail = since.is_none() && lines.tail.is_none();
+    let tail = match lines.tail.as_deref() {
         None if has_default_tail => Ok(DEFAULT_TAIL_LINES),
         None | Some("all") => Ok(ApplicationLogQuery::ALL_LINES),
         Some(text) => text.parse(),
     };
-    let Ok(tail) = tail else {
-        return Err(CommandFailure::usage(
-            "--tail: expected a number of lines, such as 500, or all",
-        ));
-    };
+    let tail =
+        tail.map_err(|_| CommandFailure::usage("--tail: expected a number of lines, such as 500, or all"))?;
     let query = ApplicationLogQuery {
         process: None,
         tail: tail.min(ApplicationLogQuery::ALL_LINES),
-        follow: parsed.has(VerwalterAppOption::Follow),
+        follow: lines.follow,
         after: None,
         since,
         until,
     };
-    let format = match (
-        parsed.has(VerwalterAppOption::NoLogPrefix),
-        parsed.has(VerwalterAppOption::Timestamps),
-    ) {
+    let format = match (lines.no_prefix, lines.timestamps) {
         (false, _) => LogLineFormat::Full,
         (true, true) => LogLineFormat::TimeAndText,
         (true, false) => LogLineFormat::Text,
     };
-    logs::print(
-        target,
-        parsed.positionals_from(2),
-        &query,
-        format,
-        has_default_tail,
-    )
+    logs::print(target, &names, &query, format, has_default_tail)
 }
 
-/// Runs `rollback`, `cancel`, `restart`, `stop` or `start`.
-fn repeat_release(parsed: &ParsedArgs<VerwalterAppOption>, target: &ApplicationTarget) -> CommandResult {
-    let wait = rollout_timeout(parsed.last(VerwalterAppOption::Wait)).map_err(CommandFailure::usage)?;
-    let mut options = DeployOptions {
-        is_verbose: parsed.has(VerwalterAppOption::Verbose),
-        is_dry_run: parsed.has(VerwalterAppOption::DryRun),
-        is_json: parsed.has(VerwalterAppOption::Json),
-        restores_secrets: parsed.has(VerwalterAppOption::RestoreSecrets),
+/// Returns the options of a release that repeats an earlier one. `wait` is the value of `--wait`.
+fn deployment(target: &ApplicationTarget, wait: Option<String>) -> Result<DeployOptions, CommandFailure> {
+    Ok(DeployOptions {
         application: target.application.clone(),
-        addresses: target.connection.addresses(),
         connection: target.connection.clone(),
         key: target.key_file.clone(),
-        wait,
-        detached_volumes: [VerwalterAppOption::DetachVolume, VerwalterAppOption::AttachVolume]
-            .into_iter()
-            .flat_map(|option| parsed.values(option))
-            .collect(),
+        wait: rollout_timeout(wait.as_deref()).map_err(CommandFailure::usage)?,
         ..DeployOptions::default()
+    })
+}
+
+fn roll_back(target: &ApplicationTarget, options: RollbackOptions) -> CommandResult {
+    let mut deployment = DeployOptions {
+        is_verbose: options.verbose,
+        is_dry_run: options.dry_run,
+        is_json: options.json,
+        restores_secrets: options.restores_secrets,
+        detached_volumes: options
+            .detached_volumes
+            .into_iter()
+            .chain(options.attached_volumes)
+            .collect(),
+        ..deployment(target, options.wait)?
     };
-    if options.is_json && !options.is_dry_run {
+    if options.json && !options.dry_run {
         return Err(CommandFailure::usage("--json requires --dry-run"));
     }
     let release = Release {
-        downgrades_data_stores: parsed.has(VerwalterAppOption::DowngradeDataStores),
+        downgrades_data_stores: options.downgrades_data_stores,
         ..Release::default()
     };
-    options.variables.extend(release.encode());
-    let version_or_service = parsed.positionals.get(2).cloned();
-    match parsed.positional(0) {
-        "rollback" => {
-            redeploy::run(&options, RedeployAction::Rollback(version_or_service))?;
-            // The rollback has succeeded, even if no node responds now.
-            if let Ok(view) = target.query() {
-                set_aside::print_warning(&target.application, &view);
-                for line in checkouts::warnings(&view) {
-                    common::report!("{line}");
-                }
-            }
-            Ok(())
+    deployment.release.variables.extend(release.encode());
+    redeploy::run(&deployment, RedeployAction::Rollback(options.version))?;
+    // The rollback has succeeded, even if no node responds now.
+    if let Ok(view) = target.query() {
+        set_aside::print_warning(&target.application, &view);
+        for line in checkouts::warnings(&view) {
+            common::report!("{line}");
         }
-        "cancel" => redeploy::run(&options, RedeployAction::Cancel(version_or_service)),
-        "restart" => redeploy::run(&options, RedeployAction::Restart(version_or_service)),
-        command => stop::set_stopped(target, options, parsed.positionals_from(2), command == "stop"),
     }
+    Ok(())
 }

@@ -3,15 +3,15 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use common::application::command_line::PointInTimeOptions;
 use common::cli::log_period::parse_option;
-use common::cli::{ParsedArgs, units};
+use common::cli::units;
 use sys::time::UnixTime;
 use verwalter_model::application::data::DataStatus;
 use verwalter_model::failure::CommandFailure;
 use verwalter_node::backups::catalog::BackupCatalog;
 use verwalter_node::backups::wal::catalog::{LogCatalog, RecoveryPoint};
 
-use super::flags::VerwalterAppOption;
 use super::tables::format_time;
 
 const MAX_CLOCK_SKEW: Duration = Duration::from_secs(5);
@@ -35,11 +35,12 @@ fn join<'a>(names: impl IntoIterator<Item = &'a String>) -> String {
 
 impl TimeRequest {
     pub fn from_options(
-        parsed: &ParsedArgs<VerwalterAppOption>,
+        options: &PointInTimeOptions,
+        selects_volumes: bool,
     ) -> Result<Option<TimeRequest>, CommandFailure> {
-        let other_volumes = match parsed.last(VerwalterAppOption::OtherVolumes) {
+        let other_volumes = match options.other_volumes.as_deref() {
             None => None,
-            Some(_) if parsed.has(VerwalterAppOption::Volume) || !parsed.has(VerwalterAppOption::At) => {
+            Some(_) if selects_volumes || options.at.is_none() => {
                 return Err(CommandFailure::usage(
                     "--other-volumes requires --at, and cannot be combined with --volume",
                 ));
@@ -48,7 +49,7 @@ impl TimeRequest {
             Some("backup") => Some(OtherVolumes::Backup),
             Some(_) => return Err(CommandFailure::usage("--other-volumes: expected keep or backup")),
         };
-        let Some(text) = parsed.last(VerwalterAppOption::At) else {
+        let Some(text) = &options.at else {
             return Ok(None);
         };
         let time = parse_option("--at", text).map_err(CommandFailure::usage)?;

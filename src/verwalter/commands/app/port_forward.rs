@@ -2,7 +2,6 @@
 
 use std::net::{Ipv4Addr, TcpListener};
 
-use common::cli::PositionalArg;
 use common::cli::output::print_line;
 use verwalter_model::failure::{CommandFailure, CommandResult};
 use verwalter_model::ssh::requests::{ApplicationSshAction, ApplicationSshRequest};
@@ -11,11 +10,6 @@ use crate::session;
 use crate::transport::ClusterConnection;
 use crate::transport::openssh::{failure_reason, spawn_error};
 use crate::transport::streams::forward_port;
-
-pub const PORTS: PositionalArg = super::flags::required(
-    "[LOCAL:]PORT",
-    "The service's TCP port. The local port is the same by default, and 0 selects a free one",
-);
 
 /// Forwards connections until the process is interrupted.
 pub fn run(

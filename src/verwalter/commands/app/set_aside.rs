@@ -2,6 +2,7 @@
 
 use std::io::IsTerminal;
 
+use common::application::command_line::SetAsideOptions;
 use common::lithos_config::set_aside::SetAsideFiles;
 use verwalter_model::failure::{CommandFailure, CommandResult};
 use verwalter_model::schedule::diff::sanitize_for_terminal;
@@ -10,7 +11,8 @@ use verwalter_model::ssh::requests::ApplicationSshAction;
 use super::run::run_on_node;
 use super::target::{ApplicationClusterView, ApplicationTarget};
 
-pub fn run(target: &ApplicationTarget, id: &str, deletes: bool) -> CommandResult {
+pub fn run(target: &ApplicationTarget, options: SetAsideOptions) -> CommandResult {
+    let (id, deletes) = (options.id.as_str(), options.delete);
     if !deletes && std::io::stdout().is_terminal() {
         return Err(CommandFailure::usage(
             "set-aside writes a tar archive to standard output; redirect it with `> FILE`",

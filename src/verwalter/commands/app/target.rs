@@ -9,10 +9,11 @@ use cluster::api_client::DaemonApiClient;
 use cluster::http::OutgoingHttpRequest;
 use common::application::process::ReleaseProcessKind;
 use sys::time::MonotonicTime;
-use verwalter_model::remote::decode_response;
 use verwalter_model::distribution::application_report::{ApplicationReport, WRITTEN_FILES_HEADER};
 use verwalter_model::distribution::version;
+use verwalter_model::remote::decode_response;
 
+use crate::cluster_directory::apply::OwnedCluster;
 use crate::deploy::read_key;
 use crate::deploy::report::{REPORT_TIMEOUT, SLOW_NODE_TIMEOUT, report_request};
 use crate::transport::ClusterConnection;
@@ -39,6 +40,23 @@ pub struct ApplicationClusterView {
 }
 
 impl ApplicationTarget {
+    /// Reaches `application` with the owner's key.
+    pub fn as_owner(cluster: &OwnedCluster, application: &str) -> Result<ApplicationTarget, String> {
+        Ok(ApplicationTarget {
+            application: application.into(),
+            connection: cluster.connection()?.clone(),
+            known_hosts: cluster.known_hosts(),
+            key_file: cluster.inventory.owner_key_path()?,
+        })
+    }
+
+    pub fn for_application(&self, application: &str) -> ApplicationTarget {
+        ApplicationTarget {
+            application: application.into(),
+            ..self.clone()
+        }
+    }
+
     /// Queries the given nodes, and the other nodes that their reports list, concurrently. Does not wait for
     /// a node that the cluster already considers unreachable. Fails if no node returns a report.
     pub fn query(&self) -> Result<ApplicationClusterView, String> {

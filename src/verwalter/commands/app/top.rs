@@ -5,53 +5,69 @@ use std::time::Duration;
 
 use cluster::api_client::DaemonApiClient;
 use common::application::activity::{ApplicationActivity, InstanceActivity, table};
+use common::application::command_line::TopOptions;
+use common::cli::log_period;
 use common::cli::refresh::print_or_refresh;
 use serde::de::DeserializeOwned;
 use sys::time::UnixTime;
 use verwalter_model::application::pages::PageReport;
 use verwalter_model::application::status::UNMEASURED_WITH_OWN_PROXY;
-use verwalter_model::failure::CommandResult;
+use verwalter_model::failure::{CommandFailure, CommandResult, print_json, print_text};
 use verwalter_model::remote::decode_response;
 use verwalter_model::schedule::diff::sanitize_for_terminal;
 
+use super::pages;
 use super::target::{ApplicationClusterView, ApplicationTarget};
-use super::{pages, print_text};
 use crate::deploy::read_key;
 use crate::deploy::report::{REPORT_TIMEOUT, SLOW_NODE_TIMEOUT, signed_get};
 
 const UNREACHABLE: &str = "the node is unreachable; see `verwalter status`";
 const RECENT_PAGES_PERIOD: Duration = Duration::from_secs(120);
 
-pub fn run(target: &ApplicationTarget, names: &[String], is_json: bool, is_once: bool) -> CommandResult {
+pub fn run(target: &ApplicationTarget, options: TopOptions) -> CommandResult {
+    if let Some(since) = &options.since {
+        if !options.services.is_empty() {
+            return Err(CommandFailure::usage(
+                "--since lists the pages of all services; omit the service",
+            ));
+        }
+        let since = log_period::parse_option("--since", since).map_err(CommandFailure::usage)?;
+        return print_pages(target, since, options.json);
+    }
     let application = &target.application;
     // Each new connection would start an SSH session.
     let mut client = target.connection.client(REPORT_TIMEOUT)?;
-    Ok(print_or_refresh(is_json || is_once, String::from, || {
-        let view = target.query_with(&mut client, SLOW_NODE_TIMEOUT)?;
-        let services = view.select_services(application, names)?;
-        let responses = fetch(&mut client, target, &view, &format!("/v1/activity/{application}"))?;
-        let activity = combine(&view, &services, responses);
-        if is_json {
-            return Ok(format!("{:#}\n", serde_json::json!(activity)));
-        }
-        // The activity already names the nodes that do not respond.
-        let (report, _) = fetch_pages(&mut client, target, &view, UnixTime::now() - RECENT_PAGES_PERIOD)?;
-        Ok(render(
-            application,
-            &view,
-            &activity,
-            &pages::recent_problems(&report.pages),
-        ))
-    })?)
+    Ok(print_or_refresh(
+        options.json || options.no_stream,
+        String::from,
+        || {
+            let view = target.query_with(&mut client, SLOW_NODE_TIMEOUT)?;
+            let services = view.select_services(application, &options.services)?;
+            let responses = fetch(&mut client, target, &view, &format!("/v1/activity/{application}"))?;
+            let activity = combine(&view, &services, responses);
+            if options.json {
+                return Ok(format!("{:#}\n", serde_json::json!(activity)));
+            }
+            // The activity already names the nodes that do not respond.
+            let (report, _) = fetch_pages(&mut client, target, &view, UnixTime::now() - RECENT_PAGES_PERIOD)?;
+            Ok(render(
+                application,
+                &view,
+                &activity,
+                &pages::recent_problems(&report.pages),
+            ))
+        },
+    )?)
 }
 
-pub fn print_pages(target: &ApplicationTarget, since: UnixTime, is_json: bool) -> CommandResult {
+fn print_pages(target: &ApplicationTarget, since: UnixTime, is_json: bool) -> CommandResult {
     let mut client = target.connection.client(REPORT_TIMEOUT)?;
     let view = target.query_with(&mut client, SLOW_NODE_TIMEOUT)?;
     let (report, problems) = fetch_pages(&mut client, target, &view, since)?;
     if is_json {
-        let json = serde_json::json!({"since": report.since, "pages": report.pages, "problems": problems});
-        return print_text(&format!("{json:#}\n"));
+        return print_json(
+            &serde_json::json!({"since": report.since, "pages": report.pages, "problems": problems}),
+        );
     }
     let problems = String::from_iter(problems.iter().map(|line| sanitize_for_terminal(line) + "\n"));
     let history = match unmeasured_reason(&view).filter(|_| report.since.is_none()) {
@@ -105,7 +121,6 @@ fn fetch<T: DeserializeOwned>(
     }
     Ok(Vec::from_iter(responses))
 }
-
 
 fn combine(
     view: &ApplicationClusterView,

@@ -269,7 +269,6 @@ impl ConfigurationChange {
         Ok(DeployOptions {
             path: cluster.directory.clone(),
             application: CONFIGURATION.into(),
-            addresses: cluster.connection()?.addresses(),
             connection: cluster.connection()?.clone(),
             key: cluster.inventory.owner_key_path()?,
             wait: APPLY_TIMEOUT,

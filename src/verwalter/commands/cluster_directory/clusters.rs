@@ -7,22 +7,19 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use common::application::cluster_settings::ClusterSettings;
-use common::cli::CliOption;
 use common::cli::output::print_stderr;
+use common::cli::{CliOption, ShellCompletionKind, option};
 use sys::fs::replace_symlink;
 use verwalter_model::distribution::manifest::is_application_name;
 
 use super::{DEFAULT_DIRECTORY, vagga_settings};
 use crate::inventory::{ClusterInventory, InventoryNode, known_clusters, registry};
 
-pub const fn option<K: Copy>(key: K) -> CliOption<K> {
-    CliOption::new(
-        key,
-        &["--cluster", "--directory"],
+pub const CLUSTER: CliOption = option(&["--cluster", "--directory"], "DIR")
+    .help(
         "Name or directory of the cluster (default: ./cluster, or else the default in `verwalter clusters`)",
     )
-    .takes("DIR")
-}
+    .complete(ShellCompletionKind::Files);
 
 pub fn has_nodes(directory: &Path) -> bool {
     directory.join("nodes.yaml").exists()

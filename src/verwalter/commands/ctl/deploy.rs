@@ -1,14 +1,13 @@
 //! The `deploy` command, which uploads an image or configuration to the cluster, and the `images` command,
 //! which lists the images on each node.
 
-use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::Path;
 
-use common::application::pulled_images::CheckoutFindings;
-use common::cli::ParsedArgs;
+use common::application::command_data::ReleaseFile;
+use common::application::deploy_arguments::{CONFIGURATION_ONLY, DeployArguments, IMAGES_ONLY, RELEASE_ONLY};
+use common::cli::GivenOptions;
 use common::cli::columns::table;
 use common::config::number;
-use serde_derive::Deserialize;
 use serde_json::{Map, Value};
 use verwalter_model::api::{DeployedImage, DeployedImages};
 use verwalter_model::distribution::ipc::ImageRetentionReason;
@@ -16,44 +15,20 @@ use verwalter_model::distribution::manifest::{CONFIGURATION, application_of, is_
 use verwalter_model::distribution::release::Release;
 use verwalter_model::failure::{CommandFailure, CommandResult};
 use verwalter_model::schedule::diff::sanitize_for_terminal;
-use verwalter_model::ssh::rehearsal::RehearsalExceptions;
 
 use super::{VerwalterClient, print_value};
-use super::flags::VerwalterCtlOption;
 use crate::app::rehearsal;
 use crate::app::target::ApplicationTarget;
-use crate::deploy::{DeployOptions, LocalBaseImage, rollout_timeout};
+use crate::deploy::{DeployOptions, rollout_timeout};
 use crate::inventory;
-use crate::transport::ClusterConnection;
 
 /// Lowest accepted value of `--rate`.
 const MIN_RATE_BYTES_PER_SEC: i64 = 10_000;
 
-/// The content of the file that `--release` names.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct DeployReleaseFile {
-    /// The path of each image, by the key that the processes use for it.
-    images: BTreeMap<String, PathBuf>,
-    /// The base image of an image, by the same key.
-    #[serde(default)]
-    base_images: BTreeMap<String, LocalBaseImage>,
-    #[serde(default)]
-    variables: Map<String, Value>,
-    #[serde(default)]
-    plan: CheckoutFindings,
-    /// The parent, if the application is a copy.
-    #[serde(default)]
-    copy_of: Option<String>,
-    #[serde(default)]
-    rehearsal_exceptions: RehearsalExceptions,
-    #[serde(default)]
-    has_copy_values: bool,
-}
-
-fn read_release_file(path: &str) -> Result<DeployReleaseFile, String> {
-    let bytes = std::fs::read(path).map_err(|e| format!("cannot read the release file {path}: {e}"))?;
-    match serde_json::from_slice::<DeployReleaseFile>(&bytes) {
+fn read_release_file(file: &Path) -> Result<ReleaseFile, String> {
+    let path = file.display();
+    let bytes = std::fs::read(file).map_err(|e| format!("cannot read the release file {path}: {e}"))?;
+    match serde_json::from_slice::<ReleaseFile>(&bytes) {
         Ok(file) if file.images.is_empty() => {
             Err(format!("{path}: `images` is empty; list at least one image"))
         }
@@ -74,144 +49,105 @@ fn read_release_file(path: &str) -> Result<DeployReleaseFile, String> {
 }
 
 /// Uploads an image or configuration.
-pub fn deploy(parsed: &ParsedArgs<VerwalterCtlOption>, path: Option<&str>) -> CommandResult {
-    let mut deployment = parse_deployment(parsed, path).map_err(|problem| {
+pub fn deploy(arguments: DeployArguments, given: &GivenOptions) -> CommandResult {
+    let mut deployment = parse_deployment(&arguments, given).map_err(|problem| {
         let failure = CommandFailure::usage(problem);
-        if parsed.options.is_empty() {
+        if given.is_empty() {
             failure.with_next_step("to deploy a project, run `vagga deploy --on APP` in its directory")
         } else {
             failure
         }
     })?;
-    let mut exceptions = RehearsalExceptions::new();
-    let mut has_copy_values = false;
-    if let Some(path) = parsed.last(VerwalterCtlOption::Release) {
+    if let Some(path) = &arguments.release {
         let mut file = read_release_file(path)?;
-        file.variables.append(&mut deployment.variables);
-        (deployment.release_images, deployment.variables) = (file.images, file.variables);
-        (deployment.base_images, deployment.findings) = (file.base_images, file.plan);
-        (deployment.copy_of, exceptions) = (file.copy_of, file.rehearsal_exceptions);
-        has_copy_values = file.has_copy_values;
+        file.variables.append(&mut deployment.release.variables);
+        deployment.release = file;
     }
-    let keeps_data = parsed.has(VerwalterCtlOption::KeepData);
-    if keeps_data && deployment.copy_of.is_none() {
+    let parent = deployment.release.copy_of.as_ref();
+    if arguments.keeps_data && parent.is_none() {
         return Err(CommandFailure::usage(
             "--keep-data applies only to a copy; other applications always keep their data",
         ));
     }
+    let access = arguments.access;
     deployment.connection = inventory::connect(
-        &parsed.values(VerwalterCtlOption::To),
+        &access.destinations,
         &deployment.key,
-        parsed.last(VerwalterCtlOption::KnownHosts).map(AsRef::as_ref),
+        access.known_hosts.as_deref(),
     )?;
-    deployment.addresses = deployment.connection.addresses();
-    let Some(parent) = deployment.copy_of.as_ref().filter(|_| !deployment.is_dry_run) else {
+    let Some(parent) = parent.filter(|_| !deployment.is_dry_run) else {
         return deployment.run();
     };
     let target = ApplicationTarget {
         application: deployment.application.clone(),
         connection: deployment.connection.clone(),
-        known_hosts: parsed.last(VerwalterCtlOption::KnownHosts).map(Into::into),
+        known_hosts: access.known_hosts,
         key_file: deployment.key.clone(),
     };
-    rehearsal::deploy(
-        target,
-        parent,
-        &deployment,
-        keeps_data,
-        &exceptions,
-        has_copy_values,
-    )
+    rehearsal::deploy(target, parent, &deployment, arguments.keeps_data)
 }
 
-/// Builds the options of the `deploy` command from the command line. An error message describes incorrect
-/// usage.
-fn parse_deployment(
-    parsed: &ParsedArgs<VerwalterCtlOption>,
-    path: Option<&str>,
-) -> Result<DeployOptions, String> {
-    let required = |opt, name: &str| parsed.last(opt).ok_or(format!("{name} is required"));
-    match (path, parsed.has(VerwalterCtlOption::Release)) {
-        (None, false) => return Err("PATH or --release FILE is required".into()),
-        (_, true) if path.is_some() || parsed.has(VerwalterCtlOption::Configuration) => {
-            return Err("--release cannot be used with PATH or --configuration".into());
-        }
-        (_, false) if parsed.has(VerwalterCtlOption::DetachVolume) => {
-            return Err("--detach-volume requires --release".into());
-        }
-        (_, false) if parsed.has(VerwalterCtlOption::SkipJobs) => {
-            return Err("--skip-jobs requires --release".into());
-        }
-        (_, false) if parsed.has(VerwalterCtlOption::NoBackup) => {
-            return Err("--no-backup requires --release".into());
-        }
-        (_, false) if parsed.has(VerwalterCtlOption::Downgrade) => {
-            return Err("--downgrade-data-stores requires --release".into());
-        }
-        (_, has_release)
-            if parsed.has(VerwalterCtlOption::Json)
-                && !(has_release && parsed.has(VerwalterCtlOption::DryRun)) =>
-        {
-            return Err("--json requires --release and --dry-run".into());
-        }
-        _ => {}
-    }
-    let image_options = [
-        VerwalterCtlOption::Application,
-        VerwalterCtlOption::Version,
-        VerwalterCtlOption::Set,
-        VerwalterCtlOption::SignKey,
-    ];
-    let application = match parsed.has(VerwalterCtlOption::Configuration) {
-        true if image_options.into_iter().any(|opt| parsed.has(opt)) => {
-            return Err(
-                "--application, --version, --set and --sign-key apply only to images and cannot be used \
-                 with --configuration"
-                    .into(),
-            );
-        }
-        true => CONFIGURATION,
-        false if path.is_some() && parsed.has(VerwalterCtlOption::DryRun) => {
-            return Err("--dry-run requires --configuration or --release".into());
-        }
-        false if parsed.has(VerwalterCtlOption::Partial) => {
-            return Err("--partial requires --configuration".into());
-        }
-        false if parsed.has(VerwalterCtlOption::Force) => {
-            return Err("--force requires --configuration".into());
-        }
-        false if parsed.has(VerwalterCtlOption::AddKey) => {
-            return Err("--add-key requires --configuration".into());
-        }
-        false if parsed.has(VerwalterCtlOption::Remove) => {
-            return Err("--remove requires --configuration".into());
-        }
-        false => required(
-            VerwalterCtlOption::Application,
-            "--application NAME or --configuration",
-        )?,
+/// Checks that the options fit what is deployed: an image, a release or the configuration.
+fn check_combination(arguments: &DeployArguments, given: &GivenOptions) -> Result<(), String> {
+    let has_release = arguments.release.is_some();
+    let refuse = |tag| match given.find::<DeployArguments>(tag) {
+        Some(option) => Err(format!("{} requires {tag}", option.long_name())),
+        None => Ok(()),
     };
-    if !is_application_name(application) && !parsed.has(VerwalterCtlOption::Configuration) {
+    match (&arguments.path, has_release) {
+        (None, false) => return Err("PATH or --release FILE is required".into()),
+        (Some(_), false) => refuse(RELEASE_ONLY)?,
+        (None, true) if !arguments.is_configuration => {}
+        (_, true) => return Err("--release cannot be used with PATH or --configuration".into()),
+    }
+    if arguments.json && !(has_release && arguments.dry_run) {
+        return Err("--json requires --release and --dry-run".into());
+    }
+    match arguments.is_configuration {
+        true if given.find::<DeployArguments>(IMAGES_ONLY).is_some() => Err(
+            "--application, --version, --set and --sign-key apply only to images and cannot be used \
+             with --configuration"
+                .into(),
+        ),
+        true => Ok(()),
+        false if !has_release && arguments.dry_run => {
+            Err("--dry-run requires --configuration or --release".into())
+        }
+        false => refuse(CONFIGURATION_ONLY),
+    }
+}
+
+/// An error message describes incorrect usage.
+fn parse_deployment(arguments: &DeployArguments, given: &GivenOptions) -> Result<DeployOptions, String> {
+    check_combination(arguments, given)?;
+    let application = match &arguments.application {
+        Some(name) => name,
+        None if arguments.is_configuration => CONFIGURATION,
+        None => return Err("--application NAME or --configuration is required".into()),
+    };
+    if !is_application_name(application) && !arguments.is_configuration {
         return Err(format!(
             "--application {application}: invalid application name; use up to 64 lowercase letters, digits, \
              `_`, `.` and `-`, starting with a letter or digit"
         ));
     }
-    required(VerwalterCtlOption::To, "--to ADDRESS")?;
+    if arguments.access.destinations.is_empty() {
+        return Err("--to ADDRESS is required".into());
+    }
     let mut variables = Map::new();
-    for text in parsed.values(VerwalterCtlOption::Set) {
-        set_variable(&mut variables, &text).ok_or(format!(
+    for text in &arguments.variables {
+        set_variable(&mut variables, text).ok_or(format!(
             "--set {text}: expected NAME=VALUE, or NAME/NAME=VALUE for a nested variable"
         ))?;
     }
     let release = Release {
-        skips_jobs: parsed.has(VerwalterCtlOption::SkipJobs),
-        skips_backup: parsed.has(VerwalterCtlOption::NoBackup),
-        downgrades_data_stores: parsed.has(VerwalterCtlOption::Downgrade),
+        skips_jobs: arguments.skips_jobs,
+        skips_backup: arguments.skips_backup,
+        downgrades_data_stores: arguments.downgrades_data_stores,
         ..Release::default()
     };
     variables.extend(release.encode());
-    let rate = parsed.last(VerwalterCtlOption::Rate).map(|text| {
+    let rate = arguments.rate.as_ref().map(|text| {
         let rate = number::parse(text)
             .ok()
             .filter(|rate| *rate >= MIN_RATE_BYTES_PER_SEC);
@@ -220,34 +156,26 @@ fn parse_deployment(
         ))
     });
     Ok(DeployOptions {
-        restores_secrets: false,
-        findings: CheckoutFindings::default(),
-        path: path.unwrap_or_default().into(),
-        release_images: BTreeMap::new(),
-        base_images: BTreeMap::new(),
-        removed_applications: parsed.values(VerwalterCtlOption::Remove).into_iter().collect(),
-        detached_volumes: parsed
-            .values(VerwalterCtlOption::DetachVolume)
-            .into_iter()
-            .collect(),
-        added_keys: parsed.values(VerwalterCtlOption::AddKey).into_iter().collect(),
+        path: arguments.path.clone().unwrap_or_default(),
+        release: ReleaseFile {
+            variables,
+            ..ReleaseFile::default()
+        },
+        removed_applications: arguments.removed_applications.iter().cloned().collect(),
+        detached_volumes: arguments.detached_volumes.iter().cloned().collect(),
+        added_keys: arguments.added_keys.iter().cloned().collect(),
         application: application.into(),
-        copy_of: None,
-        addresses: Vec::new(),
-        connection: ClusterConnection::default(),
-        key: required(VerwalterCtlOption::Key, "--key FILE")?.into(),
-        sign_key: parsed.last(VerwalterCtlOption::SignKey).map(Into::into),
-        version: parsed.last(VerwalterCtlOption::Version).map(String::from),
-        variables,
-        wait: rollout_timeout(parsed.last(VerwalterCtlOption::Wait))?,
+        key: arguments.access.key.clone().ok_or("--key FILE is required")?,
+        sign_key: arguments.sign_key.clone(),
+        version: arguments.version.clone(),
+        wait: rollout_timeout(arguments.wait.as_deref())?,
         rate: rate.transpose()?,
-        is_json: parsed.has(VerwalterCtlOption::Json),
-        is_quiet: false,
-        is_verbose: parsed.has(VerwalterCtlOption::Verbose),
-        is_dry_run: parsed.has(VerwalterCtlOption::DryRun),
-        is_forced: parsed.has(VerwalterCtlOption::Force),
-        restarted_application: None,
-        is_partial: parsed.has(VerwalterCtlOption::Partial),
+        is_json: arguments.json,
+        is_verbose: arguments.verbose,
+        is_dry_run: arguments.dry_run,
+        is_forced: arguments.force,
+        is_partial: arguments.partial,
+        ..DeployOptions::default()
     })
 }
 

@@ -28,7 +28,15 @@ impl NodeAuditRecord {
     fn row(&self) -> [String; 6] {
         let NodeAuditRecord { node, record } = self;
         let time = format_time(record.time);
-        [&time, &record.user, &record.source, node, &record.action, &record.result].map(|text| sanitize_for_terminal(text))
+        [
+            &time,
+            &record.user,
+            &record.source,
+            node,
+            &record.action,
+            &record.result,
+        ]
+        .map(|text| sanitize_for_terminal(text))
     }
 }
 
@@ -48,13 +56,23 @@ pub fn print(client: &mut VerwalterClient, word: Option<&str>, is_json: bool) ->
 pub fn print_audit(client: &mut VerwalterClient, word: Option<&str>, is_json: bool) -> CommandResult {
     // The nodes do not come from the leader, so that the history is also available during an outage.
     let mut names = BTreeSet::from([client.status()?.hostname]);
-    names.extend(client.fetch::<Vec<ClusterNode>>()?.into_iter().map(|peer| peer.hostname));
+    names.extend(
+        client
+            .fetch::<Vec<ClusterNode>>()?
+            .into_iter()
+            .map(|peer| peer.hostname),
+    );
     let address = client.address;
-    let requests = names.into_iter().map(|name| (address, format!("/v1/node/{name}/v1/audit"), name));
+    let requests = names
+        .into_iter()
+        .map(|name| (address, format!("/v1/node/{name}/v1/audit"), name));
     let (mut records, mut code) = (Vec::new(), 0);
     for (node, response) in client.get_each::<Vec<AuditRecord>>(requests) {
         match response {
-            Ok(list) => records.extend(list.into_iter().map(|record| NodeAuditRecord { node: node.clone(), record })),
+            Ok(list) => records.extend(list.into_iter().map(|record| NodeAuditRecord {
+                node: node.clone(),
+                record,
+            })),
             Err(reason) => {
                 common::report!("cannot read the audit history of {node}: {reason}");
                 code = 1;
@@ -94,7 +112,13 @@ fn has_word(text: &str, word: &str) -> bool {
 }
 
 fn format_events(events: &[ClusterEvent]) -> String {
-    let line = |event: &ClusterEvent| format!("{}  {}\n", format_time(event.time), sanitize_for_terminal(&event.text));
+    let line = |event: &ClusterEvent| {
+        format!(
+            "{}  {}\n",
+            format_time(event.time),
+            sanitize_for_terminal(&event.text)
+        )
+    };
     events.iter().map(line).collect()
 }
 
@@ -104,7 +128,10 @@ mod tests {
 
     #[test]
     fn formats_events_and_matches_whole_words() {
-        let event = [ClusterEvent { time: UnixTime::from_secs(5), text: "shop: v2 on \u{1b}beta".into() }];
+        let event = [ClusterEvent {
+            time: UnixTime::from_secs(5),
+            text: "shop: v2 on \u{1b}beta".into(),
+        }];
         assert_eq!(format_events(&event), "1970-01-01T00:00:05Z  shop: v2 on ?beta\n");
         for (word, expected) in [
             ("shop", true),

@@ -17,7 +17,7 @@ use verwalter_model::schedule::diff::{diff_schedules, sanitize_for_terminal};
 use verwalter_model::schedule::rollout::RoleRolloutProgress;
 use verwalter_model::schedule::{ScheduleEnvelope, roles};
 
-use super::flags::EXIT_PROBLEMS_FOUND;
+use super::flags::{DrainOptions, EXIT_PROBLEMS_FOUND};
 use super::{VerwalterClient, print_line, submit_action};
 
 /// Interval between two checks of a drain's progress.
@@ -27,22 +27,11 @@ const MAX_FAILED_POLLS: u32 = 30;
 /// Maximum number of polls for which `drain` waits while a [`DrainObstacle`] may keep it from ever finishing.
 const MAX_POLLS_WITH_OBSTACLE: u32 = 30;
 
-/// The arguments of the `drain` command.
-pub struct NodeDrainArgs<'a> {
-    pub host: &'a str,
-    /// Whether to make the node available for scheduling again (`--undo`).
-    pub undo: bool,
-    /// Whether to only print what would change (`--dry-run`).
-    pub dry_run: bool,
-    /// Whether to return without waiting until the node is empty (`--no-wait`).
-    pub no_wait: bool,
-}
-
-impl NodeDrainArgs<'_> {
+impl DrainOptions {
     /// Sends the drain action and waits until all movable instances have left the node. Returns the exit
     /// code.
-    pub fn run(&self, client: &mut VerwalterClient) -> CommandResult {
-        let host = self.host;
+    pub(super) fn run(&self, client: &mut VerwalterClient) -> CommandResult {
+        let host = self.host.as_str();
         if !client.nodes()?.iter().any(|member| member.hostname == host) {
             return Err(CommandFailure::new(format!("unknown node {host}"))
                 .with_next_step("`verwalter nodes` lists the nodes"));
@@ -81,7 +70,7 @@ impl NodeDrainArgs<'_> {
         let (mut last_printed, mut failures) = (String::new(), 0);
         let mut polls_with_obstacle = 0;
         loop {
-            match NodeDrainProgress::fetch(client, self.host) {
+            match NodeDrainProgress::fetch(client, &self.host) {
                 Ok(None) => return Err(CommandFailure::new(format!(
                     "the drain of {} was cancelled",
                     self.host
@@ -91,7 +80,7 @@ impl NodeDrainArgs<'_> {
                 need it",
                 )),
                 Ok(Some(progress)) => {
-                    let text = progress.text(self.host);
+                    let text = progress.text(&self.host);
                     if text != last_printed {
                         print_line(&text)?;
                         last_printed = text;
@@ -105,7 +94,7 @@ impl NodeDrainArgs<'_> {
                     if let Some(obstacle) =
                         obstacle.filter(|_| polls_with_obstacle == MAX_POLLS_WITH_OBSTACLE)
                     {
-                        print_line(&obstacle.text(self.host))?;
+                        print_line(&obstacle.text(&self.host))?;
                         return Err(CommandFailure::reported(EXIT_PROBLEMS_FOUND));
                     }
                 }
@@ -162,7 +151,9 @@ impl NodeDrainProgress {
         let is_settled = if member.is_leader {
             let roles = client.fetch_from::<NodeStatus>(leader)?.own_roles;
             has_errors = roles.iter().any(|role| role.error.is_some());
-            roles.iter().all(|role| role.state == RoleRenderPhase::Applied && !role.is_leaving)
+            roles
+                .iter()
+                .all(|role| role.state == RoleRenderPhase::Applied && !role.is_leaving)
         } else {
             let peer = member.details.unwrap_or_default();
             peer.applied && peer.schedule.is_some_and(|stamp| stamp.hash == schedule.hash)
@@ -185,7 +176,8 @@ impl NodeDrainProgress {
     /// Keeps the drain unfinished while the node reports instances or jobs of a role that has left it. A role
     /// counts as applied as soon as lithos has been asked to stop its instances.
     fn check_instances(&mut self, schedule: &Map<String, Value>, report: &NodeHealthReport) {
-        let has_left = |role: &String| roles::shared_variables(schedule, role).is_some() && !self.roles.contains(role);
+        let has_left =
+            |role: &String| roles::shared_variables(schedule, role).is_some() && !self.roles.contains(role);
         let (mut has_instances, mut is_stopping) = (false, false);
         for (role, services) in &report.instances {
             for instance in services.values().flatten() {
@@ -202,8 +194,15 @@ impl NodeDrainProgress {
         self.obstacle = (has_instances && !is_stopping).then_some(DrainObstacle::InstancesNotStopping);
     }
 
-    fn from_schedule(schedule: &Map<String, Value>, host: &str, is_settled: bool) -> Option<NodeDrainProgress> {
-        let remaining = roles::drain_record(schedule, host)?["left"].as_object().cloned().unwrap_or_default();
+    fn from_schedule(
+        schedule: &Map<String, Value>,
+        host: &str,
+        is_settled: bool,
+    ) -> Option<NodeDrainProgress> {
+        let remaining = roles::drain_record(schedule, host)?["left"]
+            .as_object()
+            .cloned()
+            .unwrap_or_default();
         let has_problem = |name: &String| roles::problems(schedule).any(|(subject, _)| subject == *name);
         let is_pinned = |role: &String| {
             let is_moving = remaining.keys().any(|name| name.split('/').next() == Some(role));
@@ -260,7 +259,10 @@ impl NodeDrainProgress {
 pub fn balance(client: &mut VerwalterClient, role: Option<&str>, dry_run: bool) -> CommandResult {
     let mut button = json!({ "action": "balance" });
     if let Some(role) = role {
-        if !roles::names(&client.leader_schedule()?.data).iter().any(|name| name == role) {
+        if !roles::names(&client.leader_schedule()?.data)
+            .iter()
+            .any(|name| name == role)
+        {
             return Err(CommandFailure::new(format!("unknown role {role}"))
                 .with_next_step("`verwalter roles` lists the roles"));
         }
@@ -311,7 +313,8 @@ mod tests {
             })
         };
         let summary = |schedule: &Value, is_settled| {
-            let progress = NodeDrainProgress::from_schedule(schedule.as_object().unwrap(), "beta", is_settled).unwrap();
+            let progress =
+                NodeDrainProgress::from_schedule(schedule.as_object().unwrap(), "beta", is_settled).unwrap();
             (progress.text("beta"), progress.exit_code())
         };
         let moving = schedule(json!({"shop/web": "moving to another node"}), Value::Null);
@@ -327,7 +330,10 @@ mod tests {
         assert!(text.ends_with("explicitly: proxy, shop") && end == Some(0));
         empty["nodes"] = json!({});
         assert_eq!(summary(&empty, true), ("beta is empty".into(), Some(0)));
-        assert_eq!(NodeDrainProgress::from_schedule(empty.as_object().unwrap(), "gamma", true), None);
+        assert_eq!(
+            NodeDrainProgress::from_schedule(empty.as_object().unwrap(), "gamma", true),
+            None
+        );
     }
 
     #[test]

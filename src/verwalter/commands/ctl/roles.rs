@@ -53,7 +53,9 @@ enum ReportedRoleState {
 impl RoleOnNode {
     fn new(statuses: &[NodeResponse<NodeStatus>], node: &str, role: &str) -> RoleOnNode {
         let status = statuses.iter().find(|(name, _)| name == node);
-        let status = status.map_or(Err("the node is not in the cluster"), |(_, status)| status.as_ref().map_err(String::as_str));
+        let status = status.map_or(Err("the node is not in the cluster"), |(_, status)| {
+            status.as_ref().map_err(String::as_str)
+        });
         let state = match status.map(|status| status.own_roles.iter().find(|own| own.role == role)) {
             Err(error) => ReportedRoleState::Unknown { error: error.into() },
             Ok(None) => ReportedRoleState::Waiting,
@@ -72,7 +74,10 @@ impl RoleOnNode {
             ReportedRoleState::Unknown { error } => Some(format!("unknown: {}", single_line(error))),
             ReportedRoleState::Waiting => Some("waiting".into()),
             ReportedRoleState::Reported(role) => {
-                let has_remark = role.error.is_some() || !role.drift.is_empty() || role.awaits_image.is_some() || role.is_held;
+                let has_remark = role.error.is_some()
+                    || !role.drift.is_empty()
+                    || role.awaits_image.is_some()
+                    || role.is_held;
                 (role.state != RoleRenderPhase::Applied || has_remark).then(|| role_state_text(role))
             }
         }
@@ -85,21 +90,30 @@ impl RoleOnNode {
     /// Returns one line for each problem with the instances, followed by the end of their log.
     fn instance_problems(&self, role: &str, node: &str) -> Vec<String> {
         let services = self.services(role);
-        let problems = instance_problems(node, &services).map(|problem| format!("{} {}", problem.daemon, problem.text));
-        problems.chain(self.log.iter().flatten().map(|line| format!("| {line}"))).collect()
+        let problems =
+            instance_problems(node, &services).map(|problem| format!("{} {}", problem.daemon, problem.text));
+        problems
+            .chain(self.log.iter().flatten().map(|line| format!("| {line}")))
+            .collect()
     }
 }
 
 impl ListedRole {
     /// Formats the number of nodes on which the role is cleanly applied, such as `2 of 3`.
     fn applied_count(&self) -> String {
-        let applied = self.nodes.values().filter(|on_node| on_node.state_problem().is_none());
+        let applied = self
+            .nodes
+            .values()
+            .filter(|on_node| on_node.state_problem().is_none());
         format!("{} of {}", applied.count(), self.nodes.len())
     }
 
     /// Formats the number of ready instances across all nodes. Returns `None` if no node reports instances.
     fn ready_count(&self) -> Option<String> {
-        let reports = self.nodes.values().filter_map(|on_node| on_node.instances.as_ref());
+        let reports = self
+            .nodes
+            .values()
+            .filter_map(|on_node| on_node.instances.as_ref());
         reports.clone().next()?;
         let all = reports.flat_map(BTreeMap::values).flatten();
         let ready = all.clone().filter(|instance| instance.is_ready());
@@ -111,7 +125,9 @@ impl ListedRole {
 pub fn print(client: &mut VerwalterClient, only: Option<&str>, is_json: bool) -> CommandResult {
     let mut roles = describe(&client.schedule()?, &client.get_from_all(NodeStatus::PATH)?, only);
     if let Some(role) = only.filter(|_| roles.is_empty()) {
-        print_stderr(&format!("the schedule has no role {role:?}; `verwalter roles` lists the roles\n"));
+        print_stderr(&format!(
+            "the schedule has no role {role:?}; `verwalter roles` lists the roles\n"
+        ));
     }
     add_logs(client, &mut roles);
     let mut text = roles_text(&roles);
@@ -121,7 +137,11 @@ pub fn print(client: &mut VerwalterClient, only: Option<&str>, is_json: bool) ->
     print_value(is_json, &roles, &text)
 }
 
-fn describe(schedule: &Map<String, Value>, statuses: &[NodeResponse<NodeStatus>], only: Option<&str>) -> Vec<ListedRole> {
+fn describe(
+    schedule: &Map<String, Value>,
+    statuses: &[NodeResponse<NodeStatus>],
+    only: Option<&str>,
+) -> Vec<ListedRole> {
     let describe_role = |role: String| {
         // During a rolling update, the nodes run different versions.
         let versions = roles::placements(schedule, &role).filter_map(|(_, role)| role["version"].as_str());
@@ -140,11 +160,20 @@ fn describe(schedule: &Map<String, Value>, statuses: &[NodeResponse<NodeStatus>]
             Ok(None) => {}
             Err(error) => problems.push(error),
         }
-        let nodes = roles::placements(schedule, &role).map(|(node, _)| (node.clone(), RoleOnNode::new(statuses, node, &role)));
-        ListedRole { nodes: nodes.collect(), role, version, problems }
+        let nodes = roles::placements(schedule, &role)
+            .map(|(node, _)| (node.clone(), RoleOnNode::new(statuses, node, &role)));
+        ListedRole {
+            nodes: nodes.collect(),
+            role,
+            version,
+            problems,
+        }
     };
     let names = roles::names(schedule).into_iter();
-    names.filter(|name| only.is_none_or(|only| only == name)).map(describe_role).collect()
+    names
+        .filter(|name| only.is_none_or(|only| only == name))
+        .map(describe_role)
+        .collect()
 }
 
 /// Returns the problems that the scheduler reports for `role`, such as instances that cannot be placed. Every node
@@ -203,7 +232,9 @@ fn add_logs(client: &mut VerwalterClient, roles: &mut [ListedRole]) {
             let members = members.get_or_insert_with(|| client.nodes().unwrap_or_default());
             let member = members.iter().find(|member| member.hostname == *host);
             if let Some(address) = member.and_then(|member| member.primary_addr) {
-                let call = client.remote.signed_get_request(address, &format!("/v1/log/containers/{role}"));
+                let call = client
+                    .remote
+                    .signed_get_request(address, &format!("/v1/log/containers/{role}"));
                 calls.push(call.header("Range", &format!("bytes=-{LOG_TAIL_BYTES}")));
                 targets.push((role.clone(), on_node));
             }
@@ -221,7 +252,10 @@ fn add_logs(client: &mut VerwalterClient, roles: &mut [ListedRole]) {
 
 /// Formats one row per role, followed by one row for each of the role's problems.
 fn roles_text(roles: &[ListedRole]) -> String {
-    let width = roles.iter().map(|role| role.applied_count().len()).fold(7, usize::max);
+    let width = roles
+        .iter()
+        .map(|role| role.applied_count().len())
+        .fold(7, usize::max);
     // The APPLIED and READY values are formatted together as the table's last column. That column also holds
     // the problem texts, which can be wider than all other columns.
     let both = |applied: &str, ready: &str| format!("{applied:width$}  {ready}").trim_end().to_string();
@@ -231,10 +265,17 @@ fn roles_text(roles: &[ListedRole]) -> String {
     let below = |node: &str, text: String| [format!("  {node}"), String::new(), text];
     for role in roles {
         let counts = both(&role.applied_count(), &role.ready_count().unwrap_or_default());
-        lines.push([role.role.clone(), role.version.as_str().unwrap_or("-").into(), counts]);
+        lines.push([
+            role.role.clone(),
+            role.version.as_str().unwrap_or("-").into(),
+            counts,
+        ]);
         lines.extend(role.problems.iter().map(|text| below("", single_line(text))));
         for (node, on_node) in &role.nodes {
-            let problems = on_node.state_problem().into_iter().chain(on_node.instance_problems(&role.role, node));
+            let problems = on_node
+                .state_problem()
+                .into_iter()
+                .chain(on_node.instance_problems(&role.role, node));
             lines.extend(problems.map(|text| below(node, text)));
         }
     }
@@ -329,19 +370,33 @@ shop     v2       1 of 3
     fn the_json_has_only_what_a_node_has_reported() {
         let schedule = json!({"nodes": {"alpha": {"roles": {"shop": {}}}, "beta": {"roles": {"shop": {}}}, "gamma": {"roles": {"shop": {}}}}});
         let newer = json!({"own_roles": [{"role": "shop", "state": "paused", "later": 1}], "later": true});
-        let statuses = [("alpha".into(), Ok(from_value(newer).unwrap())), ("beta".into(), Ok(NodeStatus::default()))];
+        let statuses = [
+            ("alpha".into(), Ok(from_value(newer).unwrap())),
+            ("beta".into(), Ok(NodeStatus::default())),
+        ];
         let nodes = &json!(describe(schedule.as_object().unwrap(), &statuses, None))[0]["nodes"];
-        assert_eq!([&nodes["alpha"]["role"], &nodes["alpha"]["state"]], ["shop", "unknown"]);
+        assert_eq!(
+            [&nodes["alpha"]["role"], &nodes["alpha"]["state"]],
+            ["shop", "unknown"]
+        );
         assert_eq!(nodes["beta"], json!({"state": "waiting"}));
-        assert_eq!(nodes["gamma"], json!({"state": "unknown", "error": "the node is not in the cluster"}));
+        assert_eq!(
+            nodes["gamma"],
+            json!({"state": "unknown", "error": "the node is not in the cluster"})
+        );
     }
 
     #[test]
     fn the_log_follows_the_problems_of_the_instances() {
         let schedule = json!({"nodes": {"alpha": {"roles": {"shop": {}}}}});
         let instance = json!({"state": "restarting", "crashes": true, "restarts": 2, "cause": "exit code 1"});
-        let status = from_value(json!({"instances": {"shop": {"web": [{"state": "ready"}, instance]}}})).unwrap();
-        let mut found = describe(schedule.as_object().unwrap(), &[("alpha".into(), Ok(status))], None);
+        let status =
+            from_value(json!({"instances": {"shop": {"web": [{"state": "ready"}, instance]}}})).unwrap();
+        let mut found = describe(
+            schedule.as_object().unwrap(),
+            &[("alpha".into(), Ok(status))],
+            None,
+        );
         found[0].nodes.get_mut("alpha").unwrap().log = Some(vec!["no \u{1b}[31mport".into()]);
         let expected = "web is in a crash loop: exit code 1, 2 restarts (1 of 2 instances)\n  alpha           | no ?[31mport\n";
         assert!(roles_text(&found).ends_with(expected), "{}", roles_text(&found));

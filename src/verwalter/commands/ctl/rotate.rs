@@ -8,13 +8,10 @@ use std::fmt::Write;
 use std::path::Path;
 
 use cluster::{KEY_FILE, generate_next_key};
-use common::cli::ParsedArgs;
-use common::cli::output::{print, stdout_error};
 use verwalter_model::api::ClusterNode;
-use verwalter_model::failure::{CommandFailure, CommandResult};
+use verwalter_model::failure::{CommandFailure, CommandResult, print_text};
 
-use super::flags::VerwalterCtlOption;
-use super::{VerwalterClient, key_file};
+use super::flags::RotateKeyOptions;
 
 /// A node's hostname and machine ID, validated for use in shell commands.
 #[derive(Debug, Clone, PartialEq)]
@@ -24,17 +21,14 @@ struct ShellSafeNodeIdentity {
 }
 
 /// Generates a new cluster key and prints the commands that distribute it. The key is written next to the
-/// current key file, with the suffix `.new`. `lost` names the nodes that must not receive the new key, for
-/// example because they are compromised.
-pub fn run(
-    client: &mut VerwalterClient,
-    parsed: &ParsedArgs<VerwalterCtlOption>,
-    lost: &[&str],
-) -> CommandResult {
+/// current key file, with the suffix `.new`.
+pub fn run(options: &RotateKeyOptions) -> CommandResult {
+    let client = &mut options.credentials.connect(&options.node)?;
     let status = client.status()?;
     let local = shell_safe_node(&status.hostname, &status.id)?;
-    let (lost, others) = partition_peers(&client.fetch::<Vec<ClusterNode>>()?, lost)?;
-    let file = std::path::absolute(key_file(parsed)).map_err(|e| {
+    let (lost, others) = partition_peers(&client.fetch::<Vec<ClusterNode>>()?, &options.lost)?;
+    let file = options.credentials.cluster_key.clone().unwrap_or(KEY_FILE.into());
+    let file = std::path::absolute(file).map_err(|e| {
         format!(
             "cannot resolve the path of the cluster key: {e}; pass an absolute path to \
             --cluster-key"
@@ -49,8 +43,7 @@ pub fn run(
         )));
     }
     generate_next_key(&file)?;
-    print(&rotation_script(&file, &local.host, &others, &lost)).map_err(stdout_error)?;
-    Ok(())
+    print_text(&rotation_script(&file, &local.host, &others, &lost))
 }
 
 /// Splits `peers` into two lists. The first has the lost (for example compromised) nodes given in `names`,
@@ -58,7 +51,7 @@ pub fn run(
 /// peer.
 fn partition_peers(
     peers: &[ClusterNode],
-    names: &[&str],
+    names: &[String],
 ) -> Result<(Vec<ShellSafeNodeIdentity>, Vec<ShellSafeNodeIdentity>), String> {
     let has_name = |peer: &ClusterNode, name: &str| [&peer.hostname, &peer.name, peer.id()].contains(&name);
     if let Some(name) = names
@@ -156,19 +149,26 @@ mod tests {
 
     #[test]
     fn excludes_lost_nodes_and_rejects_unsafe_names() {
-        let peer = |host: &str| -> ClusterNode { serde_json::from_value(serde_json::json!({ "hostname": host, "name": "x.example", "id": "0f" })).unwrap() };
+        let peer = |host: &str| -> ClusterNode {
+            serde_json::from_value(serde_json::json!({ "hostname": host, "name": "x.example", "id": "0f" }))
+                .unwrap()
+        };
         let peers = [peer("beta"), peer("gamma")];
-        let (lost, others) = partition_peers(&peers, &["gamma"]).unwrap();
+        let (lost, others) = partition_peers(&peers, &["gamma".into()]).unwrap();
         assert_eq!(
             (&*lost[0].host, &*others[0].host, others.len()),
             ("gamma", "beta", 1)
         );
         let text = rotation_script(Path::new("/k"), "alpha", &others, &lost);
         assert!(!text.contains("root@gamma") && text.contains("remove-host --cluster-key /k 0f # gamma"));
-        assert!(partition_peers(&peers, &["delta"]).unwrap_err().contains("delta"));
+        assert!(
+            partition_peers(&peers, &["delta".into()])
+                .unwrap_err()
+                .contains("delta")
+        );
         for name in ["$(reboot)", "-oProxyCommand=x", "a b", "a\n", "", "a'"] {
             assert!(partition_peers(&[peer(name)], &[]).is_err(), "{name}");
-            let (lost, _) = partition_peers(&[peer(name)], &["0f"]).unwrap();
+            let (lost, _) = partition_peers(&[peer(name)], &["0f".into()]).unwrap();
             assert_eq!(lost[0].host, "0f");
         }
     }

@@ -16,7 +16,6 @@ use sys::deadline;
 use cluster::api_client::{DaemonApiClient, error_message};
 use cluster::subnet::{IpSubnet, is_public};
 use cluster::{ClusterSecretKey, KEY_FILE};
-use common::cli::ParsedArgs;
 use common::config::write::to_yaml;
 use common::lithos_config::master::LithosDirectories;
 use rustc_serialize::hex::ToHex;
@@ -36,7 +35,7 @@ use verwalter_node::mesh::daemon_options::{CANTAL_OPTIONS_FILE, CANTAL_PORT};
 use verwalter_node::mesh::{DEFAULT_STORAGE_DIR, LocalMesh};
 use verwalter_node::port_check::PortCheckHost;
 
-use super::flags::VerwalterCtlOption;
+use super::flags::{InitOptions, JoinOptions, NodeLocation};
 
 /// The cluster name that the `init` command uses. The cluster key is enough to tell clusters apart, but the
 /// monitoring agent cantal also requires a name.
@@ -48,23 +47,23 @@ const STARTUP_TIMEOUT: Duration = Duration::from_secs(60);
 type NodeSetupConfigFile = (&'static str, String, u32);
 
 /// Sets up this host as the first node of a new cluster.
-pub fn init(parsed: &ParsedArgs<VerwalterCtlOption>) -> CommandResult {
-    if !parsed.has(VerwalterCtlOption::Owner) {
+pub fn init(options: &InitOptions) -> CommandResult {
+    if options.owners.is_empty() {
         return Err(CommandFailure::usage("--owner FILE is required").with_next_step(
             "pass the .pub file of a key made with `ssh-keygen -t ed25519 -N '' -f NEW_FILE`",
         ));
     }
     let mut owners = Vec::new();
-    for path in parsed.values(VerwalterCtlOption::Owner) {
+    for path in &options.owners {
         let line =
-            fs::read_to_string(&path).map_err(|e| format!("cannot read the --owner file {path}: {e}"))?;
+            fs::read_to_string(path).map_err(|e| format!("cannot read the --owner file {path}: {e}"))?;
         accept::parse_owner_key(line.trim()).map_err(|reason| format!("{path}: {reason}"))?;
         owners.push(line.trim().to_owned());
     }
-    let networks = IpSubnet::parse_options(&parsed.values(VerwalterCtlOption::Network))?;
+    let networks = IpSubnet::parse_options(&options.location.networks)?;
     let local_ip = network::advertised_address(&networks)?;
     let mut files = option_files(
-        parsed,
+        &options.location,
         &networks,
         local_ip.is_some_and(|ip| ip.is_ipv6()),
         &format!("--cluster-name {DEFAULT_CLUSTER_NAME}"),
@@ -123,15 +122,16 @@ fn default_accept_rules(owners: Vec<String>) -> Result<String, String> {
     ))
 }
 
-/// Sets up this host as a node of the cluster that contains the node `other`.
-pub fn join(parsed: &ParsedArgs<VerwalterCtlOption>, other: &str) -> CommandResult {
+/// Sets up this host as a node of the cluster that contains the node at `options.address`.
+pub fn join(options: &JoinOptions) -> CommandResult {
+    let other = &options.address;
     if !Path::new(KEY_FILE).exists() {
         return Err(CommandFailure::new(format!("{KEY_FILE} is missing"))
             .with_next_step(format!("copy it from {other} and keep its mode 0600")));
     }
     let key = ClusterSecretKey::read(KEY_FILE.as_ref())?;
     let mut remote = DaemonApiClient::new(Some(key.clone()), REQUEST_TIMEOUT)?;
-    let requested = IpSubnet::parse_options(&parsed.values(VerwalterCtlOption::Network))?;
+    let requested = IpSubnet::parse_options(&options.location.networks)?;
     let node = contact_any_address(&mut remote, &key, other, &requested)?;
     // Check that this node has an address both in the subnets that the cluster uses and in the subnets given
     // with `--network`. The other nodes ignore a node outside of the cluster's subnets, whatever `--network`
@@ -143,13 +143,13 @@ pub fn join(parsed: &ParsedArgs<VerwalterCtlOption>, other: &str) -> CommandResu
     } else {
         &requested
     };
-    let mut files = join_option_files(parsed, &node, networks)?;
+    let mut files = join_option_files(&options.location, &node, networks)?;
     print_contact_summary(&node, networks)?;
-    if !parsed.has(VerwalterCtlOption::NoPortCheck) {
+    if !options.no_port_check {
         let (name, address) = (node.welcome.node.clone(), node.distribution_address.ip());
         ports::check_before_join(&key, PortCheckHost { name, address })?;
     }
-    if !parsed.has(VerwalterCtlOption::NoAccept) {
+    if !options.no_accept {
         if let Some(encrypted) = &node.welcome.secrets_key {
             let received = secrets_key::import(&key, encrypted)?;
             if secrets_key::differs_from(&received) {
@@ -170,7 +170,7 @@ pub fn join(parsed: &ParsedArgs<VerwalterCtlOption>, other: &str) -> CommandResu
             "the nodes cannot reach each other (check that TCP and UDP ports 22682 and 8379 are open)",
             || node_names_once_joined(&mut remote, &node),
         )?;
-        if !parsed.has(VerwalterCtlOption::NoAccept) {
+        if !options.no_accept {
             wait_for_join_ports()?;
         }
         print_line(&format!(
@@ -204,7 +204,7 @@ fn contact_any_address(
 
 /// Returns the option files that make this host's daemons join the cluster of `node`.
 fn join_option_files(
-    parsed: &ParsedArgs<VerwalterCtlOption>,
+    location: &NodeLocation,
     node: &ClusterJoinContactNode,
     networks: &[IpSubnet],
 ) -> Result<Vec<NodeSetupConfigFile>, String> {
@@ -216,7 +216,7 @@ fn join_option_files(
         name => format!(" --cluster-name {}", shell_safe_word("the cluster name", name)?),
     };
     option_files(
-        parsed,
+        location,
         networks,
         agent.is_ipv6(),
         &cantal_options,
@@ -377,13 +377,13 @@ fn shell_safe_word<'a>(description: &str, text: &'a str) -> Result<&'a str, Stri
 /// Returns the files that hold the command-line options of the cantal and verwalter daemons. The arguments
 /// `cantal` and `verwalter` are extra options for the respective daemon.
 fn option_files(
-    parsed: &ParsedArgs<VerwalterCtlOption>,
+    location: &NodeLocation,
     networks: &[IpSubnet],
     is_v6: bool,
     cantal: &str,
     verwalter: &str,
 ) -> Result<Vec<NodeSetupConfigFile>, String> {
-    let zone = match parsed.last(VerwalterCtlOption::Zone) {
+    let zone = match &location.zone {
         Some(zone) if zone.len() > MAX_ZONE_BYTES => {
             return Err(format!("--zone is longer than {MAX_ZONE_BYTES} bytes"));
         }
@@ -475,4 +475,3 @@ fn wait_for<T>(timeout_message: &str, mut poll: impl FnMut() -> Option<T>) -> Re
         format!("timed out after a minute: {timeout_message}; see `journalctl -u cantal -u verwalter`")
     })
 }
-

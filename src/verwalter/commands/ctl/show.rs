@@ -15,7 +15,10 @@ pub fn status_text(status: &NodeStatus) -> String {
     let mut lines = Vec::new();
     for (name, summary) in &status.applications {
         let version = summary.version.as_ref().map(|version| format!(", {version}"));
-        lines.push([format!("Application {name}"), format!("{}{}", summary.state, version.unwrap_or_default())]);
+        lines.push([
+            format!("Application {name}"),
+            format!("{}{}", summary.state, version.unwrap_or_default()),
+        ]);
         if summary.has_own_proxy {
             lines.push([format!("Note: {name}"), UNMEASURED_WITH_OWN_PROXY.into()]);
         }
@@ -50,7 +53,10 @@ pub fn status_text(status: &NodeStatus) -> String {
 
 /// Formats `rows`, whose cells may come from any node or scheduler.
 pub fn sanitized_table<const N: usize>(rows: Vec<[String; N]>) -> String {
-    table(&Vec::from_iter(rows.into_iter().map(|row| row.map(|cell| sanitize_for_terminal(&cell)))))
+    table(&Vec::from_iter(
+        rows.into_iter()
+            .map(|row| row.map(|cell| sanitize_for_terminal(&cell))),
+    ))
 }
 
 /// An entry in the output of the `nodes` command.
@@ -67,7 +73,9 @@ pub fn nodes(schedule: &Map<String, Value>, mut members: Vec<ClusterNode>) -> Ve
     members.sort_by_key(|node| node.hostname.clone());
     let describe = |node: ClusterNode| ListedNode {
         drained: roles::drain_record(schedule, &node.hostname).is_some(),
-        roles: roles::on_node(schedule, &node.hostname).map(|(role, _)| role.clone()).collect(),
+        roles: roles::on_node(schedule, &node.hostname)
+            .map(|(role, _)| role.clone())
+            .collect(),
         node,
     };
     members.into_iter().map(describe).collect()
@@ -77,11 +85,20 @@ pub fn nodes(schedule: &Map<String, Value>, mut members: Vec<ClusterNode>) -> Ve
 pub fn nodes_text(nodes: &[ListedNode]) -> String {
     let mut lines = vec![["NODE", "STATE", "ERRORS", "ROLES"].map(String::from)];
     for ListedNode { node, drained, roles } in nodes {
-        let state = if node.alive == Some(true) { "up" } else { "unreachable" };
+        let state = if node.alive == Some(true) {
+            "up"
+        } else {
+            "unreachable"
+        };
         let leader = if node.is_leader { ", leader" } else { "" };
         let drained = if *drained { ", drained" } else { "" };
         let state = format!("{state}{leader}{drained}");
-        lines.push([node.hostname.clone(), state, node.errors.to_string(), roles.join(" ")]);
+        lines.push([
+            node.hostname.clone(),
+            state,
+            node.errors.to_string(),
+            roles.join(" "),
+        ]);
     }
     sanitized_table(lines)
 }
@@ -94,7 +111,10 @@ mod tests {
 
     #[test]
     fn status_row_does_not_repeat_its_subject() {
-        let text = status_text(&from_value(json!({"peers": 2, "errors": {"scheduler": "the scheduler timed out after 4 s"}})).unwrap());
+        let text = status_text(
+            &from_value(json!({"peers": 2, "errors": {"scheduler": "the scheduler timed out after 4 s"}}))
+                .unwrap(),
+        );
         assert!(
             text.ends_with("Error: scheduler  timed out after 4 s\n"),
             "{text}"
@@ -112,7 +132,6 @@ mod tests {
         );
     }
 
-
     #[test]
     fn nodes_table_includes_drained_nodes() {
         let schedule =
@@ -126,7 +145,10 @@ alpha  up, leader   0       shop
 beta   up, drained  0
 ";
         assert_eq!(
-            nodes_text(&nodes(schedule.as_object().unwrap(), from_value(json!(members)).unwrap())),
+            nodes_text(&nodes(
+                schedule.as_object().unwrap(),
+                from_value(json!(members)).unwrap()
+            )),
             expected
         );
     }

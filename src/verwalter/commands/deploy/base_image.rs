@@ -14,7 +14,7 @@
 use std::cell::LazyCell;
 use std::path::PathBuf;
 
-use common::image::content_times::FixedBuildTimes;
+use common::application::command_data::LocalBaseImage;
 use common::image::layout::ImageBlockLayout;
 use serde_derive::{Deserialize, Serialize};
 use verwalter_model::distribution::file_times::FileTimeUpdates;
@@ -25,22 +25,6 @@ use super::architecture;
 use super::payload::{LazyImageLayout, parse_description, scan_image};
 use super::replaced_images::ReplacedImages;
 use super::upload::{ReleaseUploadError, ReleaseUploader};
-
-/// An entry of `base_images` in a release file.
-#[derive(Debug, Clone, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct LocalBaseImage {
-    pub path: PathBuf,
-    /// The file that keeps the digests of the image's files between deployments.
-    digest_cache: PathBuf,
-    /// The file that keeps a `BaseImageSummary`. A program that changes the image must delete this file first.
-    summary: PathBuf,
-    /// Changed files of this image and of its top image get the time of the deployment, unless they are older
-    /// than this Unix time. Without it, all files keep their times.
-    pub generated_since: Option<i64>,
-    /// Files with one of these times get a time that depends on their content.
-    fixed_times: Option<FixedBuildTimes>,
-}
 
 /// The properties of a base image that a release manifest needs.
 #[derive(Clone, Serialize, Deserialize)]
@@ -54,77 +38,75 @@ pub struct BaseImageSummary {
     pub architecture: Option<String>,
 }
 
-impl LocalBaseImage {
-    /// Describes the image with the file owners that it gets under `id_maps`, and with the file times that it
-    /// needs to follow `replaced`.
-    pub(super) fn describe(
-        &self,
-        id_maps: &SandboxIdMaps,
-        replaced: &ReplacedImages,
-        node: &mut ReleaseUploader,
-    ) -> Result<(BaseImageSummary, LazyImageLayout), ReleaseUploadError> {
-        let saved: Option<BaseImageSummary> = load_state(&self.summary);
-        let is_current =
-            |saved: &BaseImageSummary| saved.id_maps == *id_maps && replaced.is_up_to_date(&saved.id);
-        if let Some(summary) = saved.clone().filter(is_current) {
-            let (image, saved) = (self.clone(), summary.clone());
-            return Ok((summary, LazyCell::new(Box::new(move || image.restore(&saved)))));
-        }
-        let mut local = self.scan()?;
-        if saved.is_some_and(|saved| saved.local_id != local.id) {
-            return Err(self.discard_summary().into());
-        }
-        let local_id = local.id.clone();
-        let updates = replaced.fetch_updates(node, &local)?;
-        updates.apply(&mut local);
-        let layout = local.with_attributes(|file| id_maps.apply(file));
-        let summary = BaseImageSummary {
-            local_id,
-            id_maps: id_maps.clone(),
-            id: layout.id.clone(),
-            content_digest: layout.content_digest(),
-            architecture: architecture::of_image(&self.path, &layout).map(String::from),
-        };
-        save_state(&self.times_file(), &updates)?;
-        save_state(&self.summary, &summary)?;
-        Ok((summary, LazyCell::new(Box::new(|| Ok(layout)))))
+/// Describes the image with the file owners that it gets under `id_maps`, and with the file times that it
+/// needs to follow `replaced`.
+pub fn describe(
+    image: &LocalBaseImage,
+    id_maps: &SandboxIdMaps,
+    replaced: &ReplacedImages,
+    node: &mut ReleaseUploader,
+) -> Result<(BaseImageSummary, LazyImageLayout), ReleaseUploadError> {
+    let saved: Option<BaseImageSummary> = load_state(&image.summary);
+    let is_current =
+        |saved: &BaseImageSummary| saved.id_maps == *id_maps && replaced.is_up_to_date(&saved.id);
+    if let Some(summary) = saved.clone().filter(is_current) {
+        let (image, saved) = (image.clone(), summary.clone());
+        return Ok((summary, LazyCell::new(Box::new(move || restore(&image, &saved)))));
     }
-
-    /// Reads the image that `saved` describes. Fails if the image no longer matches.
-    fn restore(&self, saved: &BaseImageSummary) -> Result<ImageBlockLayout, String> {
-        let mut layout = self.scan()?;
-        load_state::<FileTimeUpdates>(&self.times_file()).apply(&mut layout);
-        let layout = layout.with_attributes(|file| saved.id_maps.apply(file));
-        if layout.id != saved.id {
-            return Err(self.discard_summary());
-        }
-        Ok(layout)
+    let mut local = scan(image)?;
+    if saved.is_some_and(|saved| saved.local_id != local.id) {
+        return Err(discard_summary(image).into());
     }
+    let local_id = local.id.clone();
+    let updates = replaced.fetch_updates(node, &local)?;
+    updates.apply(&mut local);
+    let layout = local.with_attributes(|file| id_maps.apply(file));
+    let summary = BaseImageSummary {
+        local_id,
+        id_maps: id_maps.clone(),
+        id: layout.id.clone(),
+        content_digest: layout.content_digest(),
+        architecture: architecture::of_image(&image.path, &layout).map(String::from),
+    };
+    save_state(&times_file(image), &updates)?;
+    save_state(&image.summary, &summary)?;
+    Ok((summary, LazyCell::new(Box::new(|| Ok(layout)))))
+}
 
-    /// The returned layout has the replaced times, but its `id` still describes the files on disk.
-    fn scan(&self) -> Result<ImageBlockLayout, String> {
-        let mut layout = parse_description(&self.path, scan_image(&self.path, Some(&self.digest_cache)))?;
-        if let Some(times) = &self.fixed_times {
-            times.replace_in(&mut layout);
-        }
-        Ok(layout)
+/// Reads the image that `saved` describes. Fails if the image no longer matches.
+fn restore(image: &LocalBaseImage, saved: &BaseImageSummary) -> Result<ImageBlockLayout, String> {
+    let mut layout = scan(image)?;
+    load_state::<FileTimeUpdates>(&times_file(image)).apply(&mut layout);
+    let layout = layout.with_attributes(|file| saved.id_maps.apply(file));
+    if layout.id != saved.id {
+        return Err(discard_summary(image));
     }
+    Ok(layout)
+}
 
-    /// The times are not in the summary, because they grow with the image and are rarely needed.
-    fn times_file(&self) -> PathBuf {
-        let mut path = self.summary.clone();
-        path.as_mut_os_string().push(".times");
-        path
+/// The returned layout has the replaced times, but its `id` still describes the files on disk.
+fn scan(image: &LocalBaseImage) -> Result<ImageBlockLayout, String> {
+    let mut layout = parse_description(&image.path, scan_image(&image.path, Some(&image.digest_cache)))?;
+    if let Some(times) = &image.fixed_times {
+        times.replace_in(&mut layout);
     }
+    Ok(layout)
+}
 
-    /// Deletes the summary of a modified image, and returns the error message.
-    fn discard_summary(&self) -> String {
-        match std::fs::remove_file(&self.summary) {
-            Ok(()) => format!(
-                "the base image {} was modified after its export; deploy again",
-                self.path.display()
-            ),
-            Err(e) => format!("cannot delete the outdated file {}: {e}", self.summary.display()),
-        }
+/// The times are not in the summary, because they grow with the image and are rarely needed.
+fn times_file(image: &LocalBaseImage) -> PathBuf {
+    let mut path = image.summary.clone();
+    path.as_mut_os_string().push(".times");
+    path
+}
+
+/// Deletes the summary of a modified image, and returns the error message.
+fn discard_summary(image: &LocalBaseImage) -> String {
+    match std::fs::remove_file(&image.summary) {
+        Ok(()) => format!(
+            "the base image {} was modified after its export; deploy again",
+            image.path.display()
+        ),
+        Err(e) => format!("cannot delete the outdated file {}: {e}", image.summary.display()),
     }
 }

@@ -6,9 +6,9 @@ use std::net::SocketAddr;
 use cluster::api_client::{DaemonApiClient, parse_json_response};
 use common::cli::output::{print_colored, print_stderr};
 use common::secrets::Ed25519PrivateKey;
-use verwalter_model::remote::decode_response;
 use verwalter_model::application::output_log::JobOutputPage;
 use verwalter_model::application::status::{ApplicationJobState, ApplicationStatus};
+use verwalter_model::remote::decode_response;
 
 use super::DeployOptions;
 use super::report::{REPORT_TIMEOUT, SLOW_NODE_TIMEOUT, fetch_report, signed_get};

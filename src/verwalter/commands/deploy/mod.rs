@@ -36,19 +36,16 @@ mod verdict;
 mod verification;
 mod waiting;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use serde_json::{Map, Value};
-
-pub use self::base_image::LocalBaseImage;
 use self::checkout::ConfigCheckout;
 use self::job_output::JobOutputPrinter;
 pub use self::outcome::EXIT_UNFINISHED;
 use self::outcome::{PhaseEvent, RolloutMonitor};
-use common::application::pulled_images::CheckoutFindings;
+use common::application::command_data::ReleaseFile;
 use common::cli::output::{Tone, print_line, print_stderr};
 use common::cli::{phases, units};
 use common::config::duration;
@@ -93,16 +90,11 @@ pub struct DeployOptions {
     /// The path of the image to deploy. For a configuration deployment, the path of the directory that
     /// contains the configuration directories.
     pub path: PathBuf,
-    /// The images of a release file by their keys. If there are any, `path` is not used.
-    pub release_images: BTreeMap<String, PathBuf>,
-    /// The base images of `release_images`, by the same keys.
-    pub base_images: BTreeMap<String, LocalBaseImage>,
+    /// The variables for the scheduler, and the images of a release file. If there are images, `path` is not used.
+    pub release: ReleaseFile,
     /// The application to deploy, or `CONFIGURATION` for a configuration deployment.
     pub application: String,
-    /// The parent, if the application is a copy.
-    pub copy_of: Option<String>,
-    /// Addresses of the nodes to try, in order. The first node that responds receives the upload.
-    pub addresses: Vec<SocketAddr>,
+    /// The first node that responds receives the upload.
     pub connection: ClusterConnection,
     /// The private key file that signs the requests and the manifest.
     pub key: PathBuf,
@@ -110,8 +102,6 @@ pub struct DeployOptions {
     pub sign_key: Option<PathBuf>,
     /// The version name. If `None`, a name is generated.
     pub version: Option<String>,
-    /// Variables that are passed to the scheduler.
-    pub variables: Map<String, Value>,
     /// Maximum time to follow the rollout. Zero means waiting only until a second node has the image.
     pub wait: Duration,
     /// Upload limit in bytes per second.
@@ -139,7 +129,6 @@ pub struct DeployOptions {
     pub restores_secrets: bool,
     /// The deploy keys that the configuration may restore after a revocation (`--add-key`).
     pub added_keys: BTreeSet<String>,
-    pub findings: CheckoutFindings,
 }
 
 /// The origin of the release that a deployment sends.
@@ -208,8 +197,8 @@ impl DeployOptions {
             deployment: self,
             source,
             key,
-            candidates: self.addresses.iter().copied().collect(),
-            seen_addresses: self.addresses.clone(),
+            candidates: self.connection.addresses().into(),
+            seen_addresses: self.connection.addresses(),
             last_response_at: None,
             needs_plan: !self.is_quiet,
             monitor: None,
@@ -310,7 +299,7 @@ fn prepare_files(
         }
     }
     let (release, images) = files.prepare_for_node(uploader, options, key, preflight)?;
-    if preflight.is_deploy_key && options.variables.contains_key(IGNORED_VARIABLE) {
+    if preflight.is_deploy_key && options.release.variables.contains_key(IGNORED_VARIABLE) {
         print_stderr(
             "warning: the variable \"version\" is ignored with a deploy key; name the release with --version\n",
         );
@@ -450,7 +439,7 @@ impl DeploySession<'_> {
         let (manifest, application) = (&release.manifest, &self.deployment.application);
         if preflight.is_application && manifest.release().kind.amended_version().is_none() {
             let history: ApplicationReleaseHistory = uploader.get(&format!("/v1/history/{application}"))?;
-            let findings = &self.deployment.findings;
+            let findings = &self.deployment.release.findings;
             let plan = plan::ReleasePlan::new(&history, manifest, findings, |old, new| {
                 ChangedImages::fetch(uploader, images, old, new)
             });

@@ -30,6 +30,7 @@ use verwalter_model::distribution::release::Release;
 use verwalter_model::distribution::revisions::ConfigListings;
 use verwalter_model::distribution::{listing, version};
 
+use super::base_image;
 use super::replaced_images::{ReplacedImages, name_image};
 use super::upload::{ReleaseUploadError, ReleaseUploader};
 use super::{DeployOptions, architecture, read_key};
@@ -145,7 +146,7 @@ impl ScannedLocalImage {
             layout,
             signature: if is_configuration
                 || options.sign_key.is_some()
-                || options.base_images.contains_key(key)
+                || options.release.base_images.contains_key(key)
             {
                 None
             } else {
@@ -160,7 +161,7 @@ impl ScannedReleaseFiles {
     pub fn new(options: &DeployOptions) -> Result<ScannedReleaseFiles, String> {
         let sign_key = options.sign_key.as_deref().map(read_key).transpose()?;
         let (mut images, mut directories) = (Vec::new(), Vec::new());
-        for (key, path) in &options.release_images {
+        for (key, path) in &options.release.images {
             images.push(ScannedLocalImage::scan(key, path, options, &mut directories)?);
         }
         if images.is_empty() {
@@ -238,8 +239,8 @@ impl ScannedReleaseFiles {
             .into());
         }
         let is_image = options.application != CONFIGURATION;
-        let (mut ids, mut variables) = (None, options.variables.clone());
-        let has_processes = !options.release_images.is_empty() && variables.contains_key(PROCESSES_VARIABLE);
+        let (mut ids, mut variables) = (None, options.release.variables.clone());
+        let has_processes = !options.release.images.is_empty() && variables.contains_key(PROCESSES_VARIABLE);
         let sign = |digest: &str| {
             let signature = ImageSignature::sign(self.sign_key.as_ref().unwrap_or(key), digest);
             Some(signature.filter(|_| is_image)?.to_string().trim_end().to_owned())
@@ -259,13 +260,14 @@ impl ScannedReleaseFiles {
             let (mut layout, mut architecture) =
                 (scanned.layout.clone(), scanned.architecture.map(String::from));
             let (mut fields, mut base) = (Map::new(), None);
-            if let Some(local) = options.base_images.get(&scanned.key) {
+            if let Some(local) = options.release.base_images.get(&scanned.key) {
                 let [old_top, old_base] = ReplacedImages::find(options, preflight, &scanned.key, change_time);
                 old_top.fetch_updates(uploader, &layout)?.apply(&mut layout);
                 let (mut summary, base_layout) = match base_summaries.get(&local.path).cloned() {
                     Some(summary) => (summary, None),
                     None => {
-                        let (summary, layout) = local.describe(&preflight.ids, &old_base, uploader)?;
+                        let (summary, layout) =
+                            base_image::describe(local, &preflight.ids, &old_base, uploader)?;
                         base_summaries.insert(&local.path, summary.clone());
                         (summary, Some(layout))
                     }
@@ -304,7 +306,7 @@ impl ScannedReleaseFiles {
         }
         if has_processes {
             replace_image_keys(&mut variables, &names);
-            if options.copy_of.is_some() {
+            if options.release.copy_of.is_some() {
                 copies::reduce(&mut variables);
             }
             let processes = variable_sets::unpack(&variables)?;
@@ -339,7 +341,7 @@ impl ScannedReleaseFiles {
                 1
             },
             application: options.application.clone(),
-            copy_of: options.copy_of.clone(),
+            copy_of: options.release.copy_of.clone(),
             version: generate_version_name(signed_at_secs),
             images,
             architectures,

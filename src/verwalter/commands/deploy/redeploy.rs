@@ -65,7 +65,7 @@ impl RepeatedRelease {
             version: generate_version_name(signing_time_secs(preflight)),
             based_on: preflight.newest.as_ref().map(|newest| newest.version.clone()),
             detached_volumes: options.detached_volumes.clone(),
-            downgrades_data_stores: Release::decode(&options.variables).downgrades_data_stores,
+            downgrades_data_stores: Release::decode(&options.release.variables).downgrades_data_stores,
             keeps_secrets: false,
             is_preview: true,
         };

@@ -43,8 +43,8 @@ impl<'a> ReplacedImages<'a> {
         let old = newest
             .and_then(|newest| variable_sets::unpack(&newest.variables).ok())
             .unwrap_or_default();
-        let new = variable_sets::unpack(&options.variables).unwrap_or_default();
-        let base_path = |key: &str| options.base_images.get(key).map(|base| &base.path);
+        let new = variable_sets::unpack(&options.release.variables).unwrap_or_default();
+        let base_path = |key: &str| options.release.base_images.get(key).map(|base| &base.path);
         // Several top images can have the same base image.
         let has_image = |part, other: &str| match part {
             ImagePart::Top => other == key,
@@ -59,7 +59,7 @@ impl<'a> ReplacedImages<'a> {
                 .filter(|(_, process)| has_image(part, &process.image))
                 .filter_map(|(name, _)| Some((part.image_of(old.get(name)?)?.clone(), name.clone())))
                 .collect(),
-            generated_since: newest.and_then(|_| options.base_images.get(key)?.generated_since),
+            generated_since: newest.and_then(|_| options.release.base_images.get(key)?.generated_since),
             now,
         })
     }

@@ -1,11 +1,9 @@
 //! `verwalter cluster-backup`, which runs on a node. Secrets arrive as JSON on standard input.
 
-use std::path::Path;
+use std::path::PathBuf;
 
 use common::cli::output::print_line;
-use common::cli::{
-    CliOption, CliProgramSpec, ParsedArgs, PositionalArg, PositionalArgArity, ShellCompletionKind,
-};
+use common::cli::{CliProgramSpec, options, positional};
 use serde::de::DeserializeOwned;
 use verwalter_model::distribution::manifest::is_application_name;
 use verwalter_model::failure::{CommandFailure, CommandResult, run_command};
@@ -14,37 +12,29 @@ use verwalter_node::backups::repository::ResticRepository;
 use verwalter_node::backups::settings::{BackupSettings, STORAGE_USER};
 use verwalter_node::cluster_backup::node_files::ClusterBackupSetup;
 use verwalter_node::cluster_backup::{restore, save, storage};
-use verwalter_node::mesh::DEFAULT_STORAGE_DIR;
 
 const MAX_ERROR_CHARS: usize = 1000;
 
-pub const TOOL: CliProgramSpec<()> = CliProgramSpec {
-    flags: &[CliOption::new(
-        (),
-        &["--storage-dir"],
-        "Directory for persistent state (default /var/lib/verwalter)",
-    )
-    .takes("DIR")],
-    value_completions: &[("DIR", ShellCompletionKind::Files)],
-    positionals: &[PositionalArg {
-        name: "ACTION",
-        arity: PositionalArgArity::Rest,
-        help: "Internal actions of `verwalter setup` and the daemon",
-        completion: ShellCompletionKind::Nothing,
-    }],
-    ..CliProgramSpec::new(
-        "verwalter cluster-backup",
-        "saves the configuration, keys and running releases to the off-site storage now",
-    )
-};
-
-pub fn main() -> i32 {
-    run_command(&TOOL, |parsed| run(&parsed))
+options! {
+    struct Options {
+        storage_dir: PathBuf = super::STORAGE_DIR,
+        /// Internal actions of `verwalter setup` and the daemon
+        action: Vec<String> = positional("ACTION"),
+    }
 }
 
-fn run(parsed: &ParsedArgs<()>) -> CommandResult {
-    let storage_dir = Path::new(parsed.last(()).unwrap_or(DEFAULT_STORAGE_DIR));
-    match Vec::from_iter(parsed.positionals.iter().map(String::as_str))[..] {
+pub const TOOL: CliProgramSpec = CliProgramSpec::of::<Options>(
+    "verwalter cluster-backup",
+    "saves the configuration, keys and running releases to the off-site storage now",
+);
+
+pub fn main() -> i32 {
+    run_command(&TOOL, run)
+}
+
+fn run(options: Options) -> CommandResult {
+    let storage_dir = &options.storage_dir;
+    match Vec::from_iter(options.action.iter().map(String::as_str))[..] {
         [] if !BackupSettings::are_installed() || !nix::unistd::geteuid().is_root() => {
             return Err(CommandFailure::new(
                 "run this command as root on a node, after `verwalter setup --backup-to URL`",

@@ -2,13 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use common::cli::output::{print, print_stderr, stdout_error};
-use common::cli::{
-    CliOption, CliProgramSpec, ParsedArgs, PositionalArg, PositionalArgArity, ShellCompletionKind,
-};
+use common::cli::{CliProgramSpec, flag, options, positional};
 use common::config::keys::HasConfigSchema;
 use common::lithos_config::master::LithosDirectories;
 use common::lithos_config::set_aside;
@@ -29,41 +27,28 @@ use verwalter_node::host::wireguard_key;
 use verwalter_node::mesh::daemon_options::CANTAL_PORT;
 use verwalter_node::mesh::links::{self, LinkState};
 use verwalter_node::mesh::{
-    DEFAULT_STORAGE_DIR, LocalMesh, MeshMember, SignedMemberList, clones, daemon_options, restore_network,
+    LocalMesh, MeshMember, SignedMemberList, clones, daemon_options, restore_network,
 };
 use verwalter_node::network::topology::SavedNetworkState;
 use verwalter_node::schedule_store::disk;
 
-use crate::ctl::setup::ports::AgentPeerList;
 use crate::ctl::flags::EXIT_PROBLEMS_FOUND;
+use crate::ctl::setup::ports::AgentPeerList;
 
 const FETCH_TIMEOUT: Duration = Duration::from_secs(3);
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum MeshOption {
-    Json,
-    Storage,
+options! {
+    struct Options {
+        /// Print the tunnels as JSON
+        json: bool = flag(&["--json"]),
+        storage_dir: PathBuf = super::STORAGE_DIR,
+        /// `links [NODE…]` tests the tunnels, and exits with code 10 if one is broken. The other actions are internal
+        action: Vec<String> = positional("ACTION"),
+    }
 }
 
-pub const TOOL: CliProgramSpec<MeshOption> = CliProgramSpec {
-    flags: &[
-        CliOption::new(MeshOption::Json, &["--json"], "Print the tunnels as JSON"),
-        CliOption::new(
-            MeshOption::Storage,
-            &["--storage-dir"],
-            "Directory for persistent state (default /var/lib/verwalter)",
-        )
-        .takes("DIR"),
-    ],
-    positionals: &[PositionalArg {
-        name: "ACTION",
-        arity: PositionalArgArity::Rest,
-        help: "`links [NODE…]` tests the tunnels, and exits with code 10 if one is broken. The other actions are internal",
-        completion: ShellCompletionKind::Nothing,
-    }],
-    value_completions: &[("DIR", ShellCompletionKind::Files)],
-    ..CliProgramSpec::new("verwalter mesh", "tests the WireGuard tunnels of this node")
-};
+pub const TOOL: CliProgramSpec =
+    CliProgramSpec::of::<Options>("verwalter mesh", "tests the WireGuard tunnels of this node");
 
 /// The output of `verwalter mesh state`.
 #[derive(Debug, Serialize, Deserialize)]
@@ -89,23 +74,18 @@ pub struct NodeMeshState {
 }
 
 pub fn main() -> i32 {
-    run_command(&TOOL, |parsed| run(&parsed))
+    run_command(&TOOL, run)
 }
 
-fn run(parsed: &ParsedArgs<MeshOption>) -> CommandResult {
-    let storage = Path::new(parsed.last(MeshOption::Storage).unwrap_or(DEFAULT_STORAGE_DIR));
+fn run(options: Options) -> CommandResult {
+    let storage = &options.storage_dir;
     let mesh = || -> Result<LocalMesh, String> {
         let hint = "this host is not a node of an encrypted cluster; `verwalter setup --transport encrypted` converts a cluster";
         Ok(LocalMesh::load(storage)?.ok_or(hint)?)
     };
-    match Vec::from_iter(parsed.positionals.iter().map(String::as_str))[..] {
+    match Vec::from_iter(options.action.iter().map(String::as_str))[..] {
         ["links", ..] => {
-            return print_links(
-                &mesh()?,
-                &parsed.positionals[1..],
-                storage,
-                parsed.has(MeshOption::Json),
-            );
+            return print_links(&mesh()?, &options.action[1..], storage, options.json);
         }
         ["state"] => print(&format!("{}\n", json!(state(storage)?))).map_err(stdout_error)?,
         // Only root can write the file, so the signer needs no check. A new node has no owners yet.
@@ -150,9 +130,14 @@ fn state(storage: &Path) -> Result<NodeMeshState, String> {
         .unwrap_or_default();
     Ok(NodeMeshState {
         live_peer_names: live.clone().map(|peer| peer.hostname.clone()).collect(),
-        verwalter_peers: nodes.iter().filter_map(|node| Some(node.primary_addr?.ip())).collect(),
+        verwalter_peers: nodes
+            .iter()
+            .filter_map(|node| Some(node.primary_addr?.ip()))
+            .collect(),
         cantal_peers: live.filter_map(|peer| Some(peer.primary_addr?.ip())).collect(),
-        peer_names: names.chain(agents.iter().map(|peer| peer.hostname.clone())).collect(),
+        peer_names: names
+            .chain(agents.iter().map(|peer| peer.hostname.clone()))
+            .collect(),
         data_nodes: applications
             .into_iter()
             .map(|(name, settings)| {
@@ -173,7 +158,6 @@ fn state(storage: &Path) -> Result<NodeMeshState, String> {
             .is_some_and(|(saved, mesh)| saved.topology.has_peer_in(mesh.list.network)),
     })
 }
-
 
 /// Tests the tunnels to the nodes `names`, or to all nodes.
 fn print_links(mesh: &LocalMesh, names: &[String], storage: &Path, is_json: bool) -> CommandResult {

@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use common::cli::output::{print_line, print_stderr};
-use common::cli::{CliOption, CliProgramSpec, ManPageContent};
+use common::cli::{CliProgramSpec, ManPageContent, flag, option, options};
 use serde_derive::{Deserialize, Serialize};
 use sys::time::MonotonicTime;
 use verwalter_model::failure::{CommandFailure, run_command};
@@ -50,14 +50,6 @@ const UNITS: [(&str, &str); 4] = [
     ),
 ];
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum NodePreparationOption {
-    DryRun,
-    Backups,
-    BehindProxy,
-    Json,
-}
-
 /// The output of `verwalter prepare --json`, which `verwalter setup` reads.
 #[derive(Default, Serialize, Deserialize)]
 pub struct PreparationReport {
@@ -65,13 +57,21 @@ pub struct PreparationReport {
     pub warnings: Vec<String>,
 }
 
-pub const TOOL: CliProgramSpec<NodePreparationOption> = CliProgramSpec {
-    flags: &[
-        CliOption::new(NodePreparationOption::DryRun, &["--dry-run"], "Print what would change without changing anything"),
-        CliOption::new(NodePreparationOption::Backups, &["--backups"], "Also install the packages and the SFTP user for backups (the default once backups are enabled)"),
-        CliOption::new(NodePreparationOption::BehindProxy, &["--behind-proxy"], "Make Caddy serve plain HTTP on this address, or HTTPS on ports 80 and 443 with `none`. The node remembers this choice").takes("ADDRESS:PORT"),
-        CliOption::new(NodePreparationOption::Json, &["--json"], "Print a JSON object with the lists `changes` and `warnings`"),
-    ],
+options! {
+    struct Options {
+        /// Print what would change without changing anything
+        dry_run: bool = flag(&["--dry-run"]),
+        /// Also install the packages and the SFTP user for backups (the default once backups are enabled)
+        backups: bool = flag(&["--backups"]),
+        /// Make Caddy serve plain HTTP on this address, or HTTPS on ports 80 and 443 with `none`. The node remembers
+        /// this choice
+        behind_proxy: Option<String> = option(&["--behind-proxy"], "ADDRESS:PORT"),
+        /// Print a JSON object with the lists `changes` and `warnings`
+        json: bool = flag(&["--json"]),
+    }
+}
+
+pub const TOOL: CliProgramSpec = CliProgramSpec {
     manual: ManPageContent {
         section: 8,
         description: &[
@@ -93,21 +93,18 @@ pub const TOOL: CliProgramSpec<NodePreparationOption> = CliProgramSpec {
         )],
         see_also: &["verwalter(8)"],
     },
-    ..CliProgramSpec::new(
+    ..CliProgramSpec::of::<Options>(
         "verwalter prepare",
         "installs the packages, systemd units, firewall rules and SSH access that applications need on this node",
     )
 };
 
 pub fn main() -> i32 {
-    run_command(&TOOL, |parsed| {
-        let listener = CaddyListener::from_option(parsed.last(NodePreparationOption::BehindProxy))
-            .map_err(CommandFailure::usage)?;
-        let mut node = NodePreparation::new(
-            parsed.has(NodePreparationOption::DryRun),
-            parsed.has(NodePreparationOption::Json),
-        )?;
-        let has_backups = parsed.has(NodePreparationOption::Backups) || BackupSettings::are_installed();
+    run_command(&TOOL, |options: Options| {
+        let listener =
+            CaddyListener::from_option(options.behind_proxy.as_deref()).map_err(CommandFailure::usage)?;
+        let mut node = NodePreparation::new(options.dry_run, options.json)?;
+        let has_backups = options.backups || BackupSettings::are_installed();
         let result = node.run_steps(has_backups, listener.map_or_else(CaddyListener::load, Ok)?);
         // A repeated run skips the finished steps, so their warnings must also appear after a failure.
         if !node.is_json || result.is_err() {

@@ -1,52 +1,33 @@
 //! The command line definition of `verwalter_plan`.
 
+use std::path::PathBuf;
+
 use common::cli::{
-    CliOption, CliProgramSpec, ManPageContent, PositionalArg, PositionalArgArity, ShellCompletionKind,
+    CliOption, CliProgramSpec, ManPageContent, ShellCompletionKind, flag, option, options, positional,
 };
 
 /// The exit code that indicates that the scheduler would change something.
 pub const EXIT_CHANGES: i32 = 10;
 
-/// A command line option of `verwalter_plan`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum VerwalterPlanFlag {
-    /// The `--config-dir` option.
-    Config,
-    /// The `--action` option.
-    Action,
-    /// The `--json` option.
-    Json,
+pub const CONFIG_DIR: CliOption = option(&["--config-dir"], "DIR")
+    .help("Configuration directory that contains the scheduler (default: /etc/verwalter)")
+    .default("/etc/verwalter")
+    .complete(ShellCompletionKind::Directories);
+
+options! {
+    pub struct PlanOptions {
+        config_dir: PathBuf = CONFIG_DIR,
+        /// Simulate this action: {"button": {"role": …, "action": …}}
+        actions: Vec<String> = option(&["--action"], "JSON"),
+        /// Print the changes and the whole schedule as JSON
+        json: bool = flag(&["--json"]),
+        /// IP:PORT of the leader (default: 127.0.0.1:8379), a file with saved scheduler input, or - for standard
+        /// input
+        state: Option<String> = positional("state").complete(ShellCompletionKind::Files),
+    }
 }
 
-/// The options and manual page of `verwalter_plan`.
-pub const TOOL: CliProgramSpec<VerwalterPlanFlag> = CliProgramSpec {
-    flags: &[
-        CliOption::new(
-            VerwalterPlanFlag::Config,
-            &["--config-dir"],
-            "Configuration directory that contains the scheduler (default: /etc/verwalter)",
-        )
-        .takes("DIR"),
-        CliOption::new(
-            VerwalterPlanFlag::Action,
-            &["--action"],
-            "Simulate this action: {\"button\": {\"role\": …, \"action\": …}}",
-        )
-        .takes("JSON"),
-        CliOption::new(
-            VerwalterPlanFlag::Json,
-            &["--json"],
-            "Print the changes and the whole schedule as JSON",
-        ),
-    ],
-    positionals: &[PositionalArg {
-        name: "state",
-        arity: PositionalArgArity::Optional,
-        help: "IP:PORT of the leader (default: 127.0.0.1:8379), a file with saved scheduler input, or - for \
-            standard input",
-        completion: ShellCompletionKind::Files,
-    }],
-    value_completions: &[("DIR", ShellCompletionKind::Directories)],
+pub const TOOL: CliProgramSpec = CliProgramSpec {
     manual: ManPageContent {
         section: 1,
         description: &[
@@ -68,5 +49,5 @@ pub const TOOL: CliProgramSpec<VerwalterPlanFlag> = CliProgramSpec {
         )],
         see_also: &["verwalter(8)", "verwalter_render(8)"],
     },
-    ..CliProgramSpec::new("verwalter_plan", "shows what a scheduler would change")
+    ..CliProgramSpec::of::<PlanOptions>("verwalter_plan", "shows what a scheduler would change")
 };

@@ -5,10 +5,10 @@ pub mod flags;
 use std::path::Path;
 
 use cluster::api_client::DaemonApiError;
-use common::cli::output::{print, print_stderr, stdout_error};
+use common::cli::output::print_stderr;
 use serde_json::{Map, Value, json};
 use sys::time::UnixTime;
-use verwalter_model::failure::{CommandFailure, run_command};
+use verwalter_model::failure::{CommandFailure, print_json, print_text, run_command};
 use verwalter_model::remote;
 use verwalter_model::schedule::diff::{
     ScheduledRoleChange, diff_schedules, format_changes, sanitize_for_terminal,
@@ -20,21 +20,18 @@ use verwalter_node::scheduler::standalone::{self, StandaloneScheduler};
 use verwalter_node::scheduler::worker::unread::UNREAD_FIELD;
 use verwalter_node::scheduler::{SchedulerResourceLimits, runtime};
 
-use self::flags::{EXIT_CHANGES, TOOL, VerwalterPlanFlag};
+use self::flags::{EXIT_CHANGES, PlanOptions, TOOL};
 
 /// Runs `verwalter_plan` and returns its exit code.
 pub fn main() -> i32 {
-    run_command(&TOOL, |parsed| {
-        let config = parsed.last(VerwalterPlanFlag::Config).unwrap_or("/etc/verwalter");
-        let source = parsed
-            .positionals
-            .first()
-            .map_or("127.0.0.1:8379", String::as_str);
+    run_command(&TOOL, |options: PlanOptions| {
+        let config = options.config_dir.as_path();
+        let source = options.state.as_deref().unwrap_or("127.0.0.1:8379");
         let mut state = load_scheduler_input(source)?;
-        add_actions(&mut state, &parsed.values(VerwalterPlanFlag::Action))?;
-        load_runtime_metadata(&mut state, config.as_ref());
-        let report = StandaloneScheduler::new(config.as_ref(), SchedulerResourceLimits::default())?
-            .run(&state.to_string())?;
+        add_actions(&mut state, &options.actions)?;
+        load_runtime_metadata(&mut state, config);
+        let report =
+            StandaloneScheduler::new(config, SchedulerResourceLimits::default())?.run(&state.to_string())?;
         print_stderr(&report.log);
         if let Some(error) = report.error {
             return Err(error.into());
@@ -43,7 +40,7 @@ pub fn main() -> i32 {
         if let Some(reason) = roles::structure_warning(&new_schedule) {
             print_stderr(&(reason + "\n"));
         }
-        for warning in roles::missing_templates(&new_schedule, config.as_ref()) {
+        for warning in roles::missing_templates(&new_schedule, config) {
             print_stderr(&(warning + "\n"));
         }
         for (subject, reason) in roles::problems(&new_schedule) {
@@ -53,15 +50,11 @@ pub fn main() -> i32 {
             ));
         }
         let role_changes = diff_schedules(&active_schedule(&state), &new_schedule);
-        let output = if parsed.has(VerwalterPlanFlag::Json) {
-            format!(
-                "{:#}\n",
-                json!({ "changes": role_changes, "schedule": new_schedule })
-            )
+        if options.json {
+            print_json(&json!({ "changes": role_changes, "schedule": new_schedule }))?;
         } else {
-            format_changes(&role_changes) + &summary(&role_changes)
-        };
-        print(&output).map_err(stdout_error)?;
+            print_text(&(format_changes(&role_changes) + &summary(&role_changes)))?;
+        }
         if role_changes.is_empty() {
             Ok(())
         } else {

@@ -3,7 +3,7 @@
 //! The nodes stay in the member list and keep their keys, so they rejoin when they boot.
 
 use common::cli::output::{print_line, print_stderr};
-use common::cli::{CliOption, CliProgramSpec, PositionalArg, PositionalArgArity, ShellCompletionKind};
+use common::cli::{CliProgramSpec, flag, options, positional};
 use sys::time::UnixTime;
 use verwalter_model::failure::{CommandFailure, run_command};
 
@@ -13,48 +13,32 @@ use crate::cluster_directory::apply::OwnedCluster;
 use crate::cluster_directory::clusters;
 use crate::prompt::confirm;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum NodeExclusionOption {
-    Yes,
-    Cluster,
+options! {
+    struct Options {
+        /// Confirm that the nodes are powered off
+        yes: bool = flag(&["-y", "--yes"]),
+        cluster: Option<String> = clusters::CLUSTER,
+        /// The nodes that are powered off
+        lost: Vec<String> = positional("NODE"),
+    }
 }
 
-pub const TOOL: CliProgramSpec<NodeExclusionOption> = CliProgramSpec {
-    flags: &[
-        CliOption::new(
-            NodeExclusionOption::Yes,
-            &["-y", "--yes"],
-            "Confirm that the nodes are powered off",
-        ),
-        clusters::option(NodeExclusionOption::Cluster),
-    ],
-    positionals: &[PositionalArg {
-        name: "NODE",
-        arity: PositionalArgArity::Rest,
-        help: "The nodes that are powered off",
-        completion: ShellCompletionKind::Nothing,
-    }],
-    value_completions: &[("DIR", ShellCompletionKind::Files)],
-    ..CliProgramSpec::new(
-        "verwalter nodes exclude",
-        "restores the quorum without the nodes that are powered off",
-    )
-};
+pub const TOOL: CliProgramSpec = CliProgramSpec::of::<Options>(
+    "verwalter nodes exclude",
+    "restores the quorum without the nodes that are powered off",
+);
 
 pub fn main() -> i32 {
-    run_command(&TOOL, |parsed| {
-        let lost = &parsed.positionals;
+    run_command(&TOOL, |options: Options| {
+        let lost = &options.lost;
         if lost.is_empty() {
             return Err(CommandFailure::usage(
                 "expected the names of the nodes that are powered off",
             ));
         }
-        let survivors = find_survivors(
-            &OwnedCluster::select(parsed.last(NodeExclusionOption::Cluster))?,
-            lost,
-        )?;
+        let survivors = find_survivors(&OwnedCluster::select(options.cluster.as_deref())?, lost)?;
         let names = lost.join(" and ");
-        if !parsed.has(NodeExclusionOption::Yes) {
+        if !options.yes {
             print_line(&format!(
                 "{names} must be powered off. A node that is only disconnected keeps running its services."
             ));

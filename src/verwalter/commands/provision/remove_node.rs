@@ -4,11 +4,9 @@
 
 use std::path::PathBuf;
 
+use common::application::command_line::file_option;
 use common::cli::output::{print_line, print_stderr};
-use common::cli::{
-    CliOption, CliProgramSpec, ManPageContent, ParsedArgs, PositionalArg, PositionalArgArity,
-    ShellCompletionKind,
-};
+use common::cli::{CliProgramSpec, ManPageContent, flag, options, positional};
 use common::escape::shell_quote;
 use common::secrets::Ed25519PrivateKey;
 use verwalter_model::failure::{CommandFailure, CommandResult, run_command};
@@ -26,45 +24,23 @@ use crate::prompt::confirm;
 const EXIT_UNFINISHED: i32 = 11;
 const STOP_NODE: &str = include_str!("scripts/stop-node.sh");
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum NodeRemovalOption {
-    Yes,
-    Force,
-    Key,
-    Cluster,
+options! {
+    struct Options {
+        /// Apply the plan without asking
+        yes: bool = flag(&["-y", "--yes"]),
+        /// Skip the drain, and remove the node even if it holds data, set-aside files or the only copy of a backup,
+        /// or most nodes are unreachable
+        force: bool = flag(&["--force"]),
+        /// The owner's private key (default: the one in nodes.yaml)
+        key: Option<String> = file_option(&["--key"]),
+        cluster: Option<String> = clusters::CLUSTER,
+        /// The node's name, as `verwalter nodes` lists it
+        node: String = positional("NODE"),
+    }
 }
 
-pub const TOOL: CliProgramSpec<NodeRemovalOption> = CliProgramSpec {
+pub const TOOL: CliProgramSpec = CliProgramSpec {
     examples: &["verwalter nodes remove beta"],
-    flags: &[
-        CliOption::new(
-            NodeRemovalOption::Yes,
-            &["-y", "--yes"],
-            "Apply the plan without asking",
-        ),
-        CliOption::new(
-            NodeRemovalOption::Force,
-            &["--force"],
-            "Skip the drain, and remove the node even if it holds data, set-aside files or the only copy of a backup, or most nodes are unreachable",
-        ),
-        CliOption::new(
-            NodeRemovalOption::Key,
-            &["--key"],
-            "The owner's private key (default: the one in nodes.yaml)",
-        )
-        .takes("FILE"),
-        clusters::option(NodeRemovalOption::Cluster),
-    ],
-    positionals: &[PositionalArg {
-        name: "NODE",
-        arity: PositionalArgArity::Required,
-        help: "The node's name, as `verwalter nodes` lists it",
-        completion: ShellCompletionKind::Nothing,
-    }],
-    value_completions: &[
-        ("FILE", ShellCompletionKind::Files),
-        ("DIR", ShellCompletionKind::Files),
-    ],
     manual: ManPageContent {
         section: 1,
         description: &[],
@@ -82,14 +58,14 @@ pub const TOOL: CliProgramSpec<NodeRemovalOption> = CliProgramSpec {
         )],
         see_also: &["verwalter(8)"],
     },
-    ..CliProgramSpec::new(
+    ..CliProgramSpec::of::<Options>(
         "verwalter nodes remove",
         "drains a node, stops it, and revokes its access to the cluster",
     )
 };
 
 pub fn main() -> i32 {
-    run_command(&TOOL, |parsed| run(&parsed))
+    run_command(&TOOL, |options| run(&options))
 }
 
 struct NodeRemoval {
@@ -104,14 +80,14 @@ struct NodeRemoval {
     others: Vec<SetupServer>,
 }
 
-fn run(parsed: &ParsedArgs<NodeRemovalOption>) -> CommandResult {
-    let name = &parsed.positionals.concat();
-    let mut removal = NodeRemoval::connect(name, parsed)?;
+fn run(options: &Options) -> CommandResult {
+    let name = &options.node;
+    let mut removal = NodeRemoval::connect(name, options)?;
     let is_revoked = removal
         .list
         .as_ref()
         .is_some_and(|list| list.member(name).is_none());
-    let needs_checks = !parsed.has(NodeRemovalOption::Force) && !is_revoked;
+    let needs_checks = !options.force && !is_revoked;
     let data_nodes = removal.others[0].mesh_state()?.data_nodes;
     if needs_checks {
         if let Some((application, _)) = data_nodes.iter().find(|(_, node)| node.as_ref() == Some(name)) {
@@ -145,7 +121,7 @@ fn run(parsed: &ParsedArgs<NodeRemovalOption>) -> CommandResult {
         "{name}:\n  {}",
         Vec::from_iter(steps.into_iter().flatten()).join("\n  ")
     ));
-    if !parsed.has(NodeRemovalOption::Yes) {
+    if !options.yes {
         confirm()?;
     }
     backups.evacuate(&data_nodes)?;
@@ -195,10 +171,10 @@ fn run(parsed: &ParsedArgs<NodeRemovalOption>) -> CommandResult {
 }
 
 impl NodeRemoval {
-    fn connect(name: &str, parsed: &ParsedArgs<NodeRemovalOption>) -> Result<NodeRemoval, String> {
-        let directory = clusters::select(parsed.last(NodeRemovalOption::Cluster))?;
+    fn connect(name: &str, options: &Options) -> Result<NodeRemoval, String> {
+        let directory = clusters::select(options.cluster.as_deref())?;
         let mut inventory = ClusterInventory::read(&directory)?;
-        if let Some(path) = parsed.last(NodeRemovalOption::Key) {
+        if let Some(path) = options.key.as_deref() {
             inventory.set_owner_key(path)?;
         }
         let owner = inventory.load_owner_key()?;

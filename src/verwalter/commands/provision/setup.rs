@@ -10,6 +10,8 @@ pub(super) mod owner_key;
 mod rebuild;
 pub mod secrets_key;
 
+use common::application::command_line::file_option;
+use common::cli::{CliProgramSpec, ManPageContent, flag, option, options, positional};
 use common::escape::shell_quote;
 use std::io::IsTerminal;
 use std::net::IpAddr;
@@ -19,10 +21,6 @@ use cluster::KEY_FILE;
 use cluster::subnet::{IpSubnet, is_public};
 use common::cli::output::{Tone, print, print_line, print_stderr};
 use common::cli::phases;
-use common::cli::{
-    CliOption, CliProgramSpec, ManPageContent, ParsedArgs, PositionalArg, PositionalArgArity,
-    ShellCompletionKind,
-};
 use common::secrets::openssh;
 use verwalter_model::distribution::sandbox_rules::{SANDBOXES_DIR, validate_directory};
 use verwalter_model::failure::{CommandFailure, CommandResult, run_command};
@@ -42,92 +40,118 @@ use super::ssh::is_destination;
 use super::wait::{wait_for_cantal, wait_for_leader, wait_until};
 use super::{console_domain, firewall};
 use crate::cluster_directory::{DEFAULT_DIRECTORY, clusters, fetch_configuration, vagga_settings};
+use crate::completion::NODES;
 use crate::inventory::{ClusterInventory, known_clusters, pinned_host_keys};
 use crate::prompt::confirm;
 use crate::transport::ClusterConnection;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ClusterSetupOption {
-    Yes,
-    Key,
-    Network,
-    Directory,
-    Archive,
-    Webhook,
-    Heartbeat,
-    MonitoringFrom,
-    ConsoleDomain,
-    BehindProxy,
-    Transport,
-    Endpoint,
-    ListenAlso,
-    Mtu,
-    Backups,
-    BackupTo,
-    BackupRegion,
-    RestoreFrom,
-    RestoreSecrets,
-    Unseal,
-    ReplaceOwnerKey,
+options! {
+    struct SetupOptions {
+        /// Apply the plan without asking
+        yes: bool = flag(&["-y", "--yes"]),
+        /// Read the URL of the alert webhook from standard input, install it on all nodes, and send a test alert from
+        /// each
+        webhook: bool = flag(&["--webhook"]),
+        /// Also store backups at `s3:HOST/BUCKET` or `sftp:USER@HOST:DIR`, or stop with `none`. The credentials are
+        /// read from standard input
+        backup_to: Option<String> = option(&["--backup-to"], "URL"),
+        /// Make all nodes post to this URL every minute, so that an outside service can report their outage, or stop
+        /// with `none`
+        heartbeat: Option<String> = option(&["--heartbeat"], "URL"),
+        /// Serve all domains as plain HTTP on this address, for your own proxy, tunnel or load balancer, or return to
+        /// HTTPS on ports 80 and 443 with `none`. The nodes remember this choice
+        behind_proxy: Option<String> = option(&["--behind-proxy"], "ADDRESS:PORT"),
+        /// The owner's private key, which is created for a new cluster if it is missing (default
+        /// ~/.config/verwalter/owner)
+        key: Option<String> = file_option(&["--key"]),
+        /// Make the key in --key, or else the recorded one, the only owner key of all nodes. It is created if it is
+        /// missing
+        replaces_owner_key: bool = flag(&["--replace-owner-key"]),
+        /// For a new cluster, the subnet in which the nodes communicate, such as 10.1.0.0/16; may be repeated
+        networks: Vec<String> = option(&["--network"], "CIDR"),
+        /// Name or directory of the cluster (default ./cluster; without servers, also the default in `verwalter
+        /// clusters`)
+        directory: Option<String> = option(&["--directory", "--cluster"], "DIR").complete(clusters::CLUSTER.completion),
+        /// Install the programs of this release archive, for servers with another CPU architecture; may be repeated
+        archives: Vec<String> = file_option(&["--archive"]),
+        /// Replace the alert rules, receivers and other files in /etc/cantal on all nodes with those of this node. By
+        /// default, a node only receives the files that it lacks
+        monitoring_from: Option<String> = option(&["--monitoring-from"], "NODE").complete(NODES),
+        /// Serve the web UI over HTTPS on this domain, or stop serving it with `none`
+        console_domain: Option<String> = option(&["--console-domain"], "DOMAIN"),
+        /// `encrypted` (the default for a new cluster) or `open`. An existing cluster is converted while it runs
+        transport: Option<String> = option(&["--transport"], "MODE"),
+        /// The IP address and optional UDP port at which other nodes reach a node behind NAT, or `auto`; may be
+        /// repeated
+        endpoints: Vec<String> = option(&["--endpoint"], "NODE=ADDRESS"),
+        /// A trusted IPv4 subnet that may use the HTTP ports of an encrypted cluster in clear text, or `none`; may be
+        /// repeated
+        listen_also: Vec<String> = option(&["--listen-also"], "CIDR"),
+        /// The MTU of the tunnel in an encrypted cluster (default 1380). Choose at most the network's MTU minus 80
+        mtu: Option<String> = option(&["--mtu"], "BYTES"),
+        /// `on` (the default) or `off`. The nodes remember this choice
+        backups: Option<String> = option(&["--backups"], "MODE"),
+        /// With --backup-to or --restore-from, the region of S3 storage that needs one
+        backup_region: Option<String> = option(&["--backup-region"], "REGION"),
+        /// Rebuild a lost cluster on empty servers from its off-site storage. The credentials are read from standard
+        /// input
+        restore_from: Option<String> = option(&["--restore-from"], "URL"),
+        /// With --restore-from, also restore the earlier values of secrets that have been replaced since the data was
+        /// written
+        restores_secrets: bool = flag(&["--restore-secrets"]),
+        /// Let the applications of a sealed rebuild reach the outside, and resume its heartbeat
+        unseal: bool = flag(&["--unseal"]),
+        /// Servers to add, as for ssh. The user must be root or have sudo. The nodes in cluster/nodes.yaml are always
+        /// included
+        servers: Vec<String> = positional("USER@HOST"),
+    }
 }
 
-pub const TOOL: CliProgramSpec<ClusterSetupOption> = CliProgramSpec {
-    examples: &["verwalter setup root@203.0.113.7", "verwalter setup --backup-to s3:HOST/BUCKET"],
-    flags: &[
-        CliOption::new(ClusterSetupOption::Yes, &["-y", "--yes"], "Apply the plan without asking"),
-        CliOption::new(ClusterSetupOption::Webhook, &["--webhook"], "Read the URL of the alert webhook from standard input, install it on all nodes, and send a test alert from each"),
-        CliOption::new(ClusterSetupOption::BackupTo, &["--backup-to"], "Also store backups at `s3:HOST/BUCKET` or `sftp:USER@HOST:DIR`, or stop with `none`. The credentials are read from standard input").takes("URL"),
-        CliOption::new(ClusterSetupOption::Heartbeat, &["--heartbeat"], "Make all nodes post to this URL every minute, so that an outside service can report their outage, or stop with `none`").takes("URL"),
-        CliOption::new(ClusterSetupOption::BehindProxy, &["--behind-proxy"], "Serve all domains as plain HTTP on this address, for your own proxy, tunnel or load balancer, or return to HTTPS on ports 80 and 443 with `none`. The nodes remember this choice").takes("ADDRESS:PORT"),
-        CliOption::new(ClusterSetupOption::Key, &["--key"], "The owner's private key, which is created for a new cluster if it is missing (default ~/.config/verwalter/owner)").takes("FILE"),
-        CliOption::new(ClusterSetupOption::ReplaceOwnerKey, &["--replace-owner-key"], "Make the key in --key, or else the recorded one, the only owner key of all nodes. It is created if it is missing"),
-        CliOption::new(ClusterSetupOption::Network, &["--network"], "For a new cluster, the subnet in which the nodes communicate, such as 10.1.0.0/16; may be repeated").takes("CIDR"),
-        CliOption::new(ClusterSetupOption::Directory, &["--directory", "--cluster"], "Name or directory of the cluster (default ./cluster; without servers, also the default in `verwalter clusters`)").takes("DIR"),
-        CliOption::new(ClusterSetupOption::Archive, &["--archive"], "Install the programs of this release archive, for servers with another CPU architecture; may be repeated").takes("FILE"),
-        CliOption::new(ClusterSetupOption::MonitoringFrom, &["--monitoring-from"], "Replace the alert rules, receivers and other files in /etc/cantal on all nodes with those of this node. By default, a node only receives the files that it lacks").takes("NODE"),
-        CliOption::new(ClusterSetupOption::ConsoleDomain, &["--console-domain"], "Serve the web UI over HTTPS on this domain, or stop serving it with `none`").takes("DOMAIN"),
-        CliOption::new(ClusterSetupOption::Transport, &["--transport"], "`encrypted` (the default for a new cluster) or `open`. An existing cluster is converted while it runs").takes("MODE"),
-        CliOption::new(ClusterSetupOption::Endpoint, &["--endpoint"], "The IP address and optional UDP port at which other nodes reach a node behind NAT, or `auto`; may be repeated").takes("NODE=ADDRESS"),
-        CliOption::new(ClusterSetupOption::ListenAlso, &["--listen-also"], "A trusted IPv4 subnet that may use the HTTP ports of an encrypted cluster in clear text, or `none`; may be repeated").takes("CIDR"),
-        CliOption::new(ClusterSetupOption::Mtu, &["--mtu"], "The MTU of the tunnel in an encrypted cluster (default 1380). Choose at most the network's MTU minus 80").takes("BYTES"),
-        CliOption::new(ClusterSetupOption::Backups, &["--backups"], "`on` (the default) or `off`. The nodes remember this choice").takes("MODE"),
-        CliOption::new(ClusterSetupOption::BackupRegion, &["--backup-region"], "With --backup-to or --restore-from, the region of S3 storage that needs one").takes("REGION"),
-        CliOption::new(ClusterSetupOption::RestoreFrom, &["--restore-from"], "Rebuild a lost cluster on empty servers from its off-site storage. The credentials are read from standard input").takes("URL"),
-        CliOption::new(ClusterSetupOption::RestoreSecrets, &["--restore-secrets"], "With --restore-from, also restore the earlier values of secrets that have been replaced since the data was written"),
-        CliOption::new(ClusterSetupOption::Unseal, &["--unseal"], "Let the applications of a sealed rebuild reach the outside, and resume its heartbeat"),
+pub const TOOL: CliProgramSpec = CliProgramSpec {
+    examples: &[
+        "verwalter setup root@203.0.113.7",
+        "verwalter setup --backup-to s3:HOST/BUCKET",
     ],
-    positionals: &[PositionalArg {
-        name: "USER@HOST",
-        arity: PositionalArgArity::Rest,
-        help: "Servers to add, as for ssh. The user must be root or have sudo. The nodes in cluster/nodes.yaml are always included",
-        completion: ShellCompletionKind::Nothing,
-    }],
-    value_completions: &[("FILE", ShellCompletionKind::Files), ("DIR", ShellCompletionKind::Files)],
     manual: ManPageContent {
         section: 1,
         description: &[include_str!("setup_manual.txt")],
-        lists: &[(
-            "EXIT STATUS",
-            &[
-                ("0", "All nodes are set up and have the same leader. After --restore-from, the applications are running."),
-                ("1", "A server was not set up, an application was not restored, or the plan was declined."),
-                ("2", "Invalid usage."),
-            ],
-        ), (
-            "FILES",
-            &[
-                ("/etc/cantal/webhook", "On each node, the URL from --webhook."),
-                ("/etc/cantal/heartbeat", "On each node, the URL from --heartbeat."),
-                ("/etc/cantal/alerts.yaml", "Alert rules. Edit the file on one node, and pass that node to --monitoring-from."),
-            ],
-        )],
+        lists: &[
+            (
+                "EXIT STATUS",
+                &[
+                    (
+                        "0",
+                        "All nodes are set up and have the same leader. After --restore-from, the applications are running.",
+                    ),
+                    (
+                        "1",
+                        "A server was not set up, an application was not restored, or the plan was declined.",
+                    ),
+                    ("2", "Invalid usage."),
+                ],
+            ),
+            (
+                "FILES",
+                &[
+                    ("/etc/cantal/webhook", "On each node, the URL from --webhook."),
+                    ("/etc/cantal/heartbeat", "On each node, the URL from --heartbeat."),
+                    (
+                        "/etc/cantal/alerts.yaml",
+                        "Alert rules. Edit the file on one node, and pass that node to --monitoring-from.",
+                    ),
+                ],
+            ),
+        ],
         see_also: &["verwalter(8)"],
     },
-    ..CliProgramSpec::new("verwalter setup", "turns servers into a cluster over SSH, or adds and upgrades nodes")
+    ..CliProgramSpec::of::<SetupOptions>(
+        "verwalter setup",
+        "turns servers into a cluster over SSH, or adds and upgrades nodes",
+    )
 };
 
 pub fn main() -> i32 {
-    run_command(&TOOL, |parsed| run(&parsed))
+    run_command(&TOOL, |options| run(&options))
 }
 
 /// One run of `setup`.
@@ -150,12 +174,12 @@ struct ClusterSetup {
     failed: Vec<String>,
 }
 
-fn run(parsed: &ParsedArgs<ClusterSetupOption>) -> CommandResult {
-    let selected = parsed.last(ClusterSetupOption::Directory);
+fn run(options: &SetupOptions) -> CommandResult {
+    let selected = options.directory.as_deref();
     // Servers on the command line must not join the default cluster by accident.
     let directory = match selected {
         Some(value) => clusters::resolve(value),
-        None if parsed.positionals.is_empty() => clusters::implied_directory()?,
+        None if options.servers.is_empty() => clusters::implied_directory()?,
         None => DEFAULT_DIRECTORY.into(),
     };
     let recorded = ClusterInventory::read(&directory)?;
@@ -164,7 +188,7 @@ fn run(parsed: &ParsedArgs<ClusterSetupOption>) -> CommandResult {
         .nodes
         .iter()
         .map(|node| &node.ssh)
-        .chain(&parsed.positionals)
+        .chain(&options.servers)
     {
         if !is_destination(destination) {
             return Err(
@@ -175,49 +199,44 @@ fn run(parsed: &ParsedArgs<ClusterSetupOption>) -> CommandResult {
             destinations.push(destination);
         }
     }
-    if destinations.is_empty() || parsed.has(ClusterSetupOption::RestoreFrom) && parsed.positionals.is_empty()
-    {
+    if destinations.is_empty() || options.restore_from.is_some() && options.servers.is_empty() {
         return Err(CommandFailure::usage(
             "name at least one server, as in: verwalter setup root@alpha",
         ));
     }
-    if parsed.has(ClusterSetupOption::RestoreFrom) && parsed.has(ClusterSetupOption::ReplaceOwnerKey) {
+    if options.restore_from.is_some() && options.replaces_owner_key {
         return Err(CommandFailure::usage(
             "--restore-from needs the old owner key; replace the key after the rebuild",
         ));
     }
-    if parsed.has(ClusterSetupOption::RestoreFrom) && parsed.has(ClusterSetupOption::Unseal) {
+    if options.restore_from.is_some() && options.unseal {
         return Err(CommandFailure::usage(
             "pass --unseal in a separate command, after --restore-from",
         ));
     }
-    if parsed.has(ClusterSetupOption::RestoreSecrets) && !parsed.has(ClusterSetupOption::RestoreFrom) {
+    if options.restores_secrets && options.restore_from.is_none() {
         return Err(CommandFailure::usage("--restore-secrets needs --restore-from"));
     }
-    let options = TransportOptions::parse(parsed).map_err(CommandFailure::usage)?;
-    let backups = BackupChange::parse(parsed).map_err(CommandFailure::usage)?;
+    let transport = TransportOptions::parse(options).map_err(CommandFailure::usage)?;
+    let backups = BackupChange::parse(options).map_err(CommandFailure::usage)?;
     if recorded.nodes.is_empty() {
-        known_cluster::refuse_second_directory(
-            &directory,
-            &parsed.positionals,
-            parsed.has(ClusterSetupOption::RestoreFrom),
-        )?;
+        known_cluster::refuse_second_directory(&directory, &options.servers, options.restore_from.is_some())?;
     }
     let mut setup = ClusterSetup {
         backups,
-        options,
-        listener: CaddyListener::from_option(parsed.last(ClusterSetupOption::BehindProxy))
+        options: transport,
+        listener: CaddyListener::from_option(options.behind_proxy.as_deref())
             .map_err(CommandFailure::usage)?,
         members: None,
         cluster_key: None,
-        networks: IpSubnet::parse_options(&parsed.values(ClusterSetupOption::Network))?,
+        networks: IpSubnet::parse_options(&options.networks)?,
         inventory: recorded.clone(),
         programs: NodePrograms::default(),
         servers: Vec::new(),
         failed: Vec::new(),
         directory,
     };
-    if let Some(path) = parsed.last(ClusterSetupOption::Key) {
+    if let Some(path) = options.key.as_deref() {
         setup.inventory.set_owner_key(path)?;
     }
     if std::path::absolute(&setup.directory).is_ok_and(|dir| {
@@ -231,37 +250,32 @@ fn run(parsed: &ParsedArgs<ClusterSetupOption>) -> CommandResult {
         )
         .with_next_step("pass --key with a path outside that directory"));
     }
-    let domain = parsed
-        .last(ClusterSetupOption::ConsoleDomain)
+    let domain = options
+        .console_domain
+        .as_deref()
         .map(console_domain::parse)
         .transpose()
         .map_err(CommandFailure::usage)?;
-    let heartbeat = parsed
-        .last(ClusterSetupOption::Heartbeat)
-        .map(HeartbeatChange::parse);
+    let heartbeat = options.heartbeat.as_deref().map(HeartbeatChange::parse);
     let monitoring_change = MonitoringChange {
         heartbeat: heartbeat.transpose().map_err(CommandFailure::usage)?,
-        webhook_url: parsed
-            .has(ClusterSetupOption::Webhook)
-            .then(monitoring::prompt_for_url)
-            .transpose()?,
-        source_node: parsed.last(ClusterSetupOption::MonitoringFrom).map(String::from),
+        webhook_url: options.webhook.then(monitoring::prompt_for_url).transpose()?,
+        source_node: options.monitoring_from.clone(),
     };
     setup.backups.read_credentials()?;
     let source = setup.backups.rebuild_source().cloned();
-    if parsed.has(ClusterSetupOption::ReplaceOwnerKey) {
-        let is_confirmed = parsed.has(ClusterSetupOption::Yes);
+    if options.replaces_owner_key {
+        let is_confirmed = options.yes;
         owner_key::replace(&setup.directory, &setup.inventory, &destinations, is_confirmed)?;
     }
     let mut local_changes = Vec::new();
     if let Some(source) = &source {
         local_changes = setup.forget_lost_nodes(source)?;
-        destinations.retain(|destination| {
-            !setup.inventory.nodes.is_empty() || parsed.positionals.contains(destination)
-        });
+        destinations
+            .retain(|destination| !setup.inventory.nodes.is_empty() || options.servers.contains(destination));
     }
-    setup.programs = NodePrograms::load(&parsed.values(ClusterSetupOption::Archive))?;
-    setup.check_servers(&destinations, &parsed.positionals)?;
+    setup.programs = NodePrograms::load(&options.archives)?;
+    setup.check_servers(&destinations, &options.servers)?;
     setup.refuse_lost_cluster()?;
     monitoring_change.find_source(&setup.servers)?;
     let mut cluster_changes = setup.plan_transport()?;
@@ -288,11 +302,11 @@ fn run(parsed: &ParsedArgs<ClusterSetupOption>) -> CommandResult {
         print_stderr(&format!(
             "Warning: this plan creates another cluster besides {others}; to extend the existing cluster \
              instead, run `verwalter nodes add {}`\n",
-            parsed.positionals.join(" ")
+            options.servers.join(" ")
         ));
     }
     let has_plan = !pending.is_empty() || !cluster_changes.is_empty();
-    if has_plan && !parsed.has(ClusterSetupOption::Yes) {
+    if has_plan && !options.yes {
         confirm()?;
     }
     if let Some(source) = &source {
@@ -332,7 +346,7 @@ fn run(parsed: &ParsedArgs<ClusterSetupOption>) -> CommandResult {
     let has_domain_changed = console_domain::install(&setup.servers, domain)?;
     setup.apply_backups(&leader)?;
     setup.unseal()?;
-    if parsed.has(ClusterSetupOption::ReplaceOwnerKey) && setup.failed.is_empty() {
+    if options.replaces_owner_key && setup.failed.is_empty() {
         setup.check_all_nodes_present()?;
         setup.for_each_server(|_, server| server.refresh())?;
         secrets_key::retire(
@@ -342,9 +356,7 @@ fn run(parsed: &ParsedArgs<ClusterSetupOption>) -> CommandResult {
         )?;
     }
     setup.store_tools()?;
-    let is_interactive = !parsed.has(ClusterSetupOption::Yes)
-        && std::io::stdin().is_terminal()
-        && std::io::stdout().is_terminal();
+    let is_interactive = !options.yes && std::io::stdin().is_terminal() && std::io::stdout().is_terminal();
     // A backup or an unreachable node may have a receiver.
     if is_interactive && source.is_none() && setup.failed.is_empty() {
         monitoring_result = monitoring_result
@@ -356,7 +368,7 @@ fn run(parsed: &ParsedArgs<ClusterSetupOption>) -> CommandResult {
             &setup.directory,
             &source.url,
             &mut setup.backups.current,
-            parsed.has(ClusterSetupOption::RestoreSecrets),
+            options.restores_secrets,
         )?;
     } else if has_changed || (monitoring_result == Ok(false) && !has_domain_changed) {
         setup.print_summary(&leader, has_changed);

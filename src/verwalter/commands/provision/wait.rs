@@ -25,7 +25,11 @@ pub fn wait_for_cantal(server: &SetupServer) -> Result<(), String> {
         "verwalter on {} cannot reach cantal; see `journalctl -u cantal` there",
         server.name
     );
-    wait_until(&problem, || Ok(server.status()?.is_some_and(|status| status.peers_timestamp.is_some())))
+    wait_until(&problem, || {
+        Ok(server
+            .status()?
+            .is_some_and(|status| status.peers_timestamp.is_some()))
+    })
 }
 
 /// Waits until all `servers` report the same leader, and returns its name.

@@ -1,58 +1,27 @@
 //! The command line definition of `verwalter_simulate`.
 
-use common::cli::{
-    CliOption, CliProgramSpec, ManPageContent, PositionalArg, PositionalArgArity, ShellCompletionKind,
-};
+use std::path::PathBuf;
+
+use common::cli::{CliProgramSpec, ManPageContent, ShellCompletionKind, flag, option, options, positional};
 
 /// The exit code for a failed expectation or a scheduler error.
 pub const EXIT_FAILED: i32 = 10;
 
-/// A command line option of `verwalter_simulate`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum VerwalterSimulateFlag {
-    /// The `--config-dir` option.
-    Config,
-    /// The `--quiet` option.
-    Quiet,
-    /// The `--json` option.
-    Json,
-    /// The `--seed` option.
-    Seed,
+options! {
+    pub struct SimulateOptions {
+        config_dir: PathBuf = crate::plan::flags::CONFIG_DIR,
+        /// Print only failed expectations
+        quiet: bool = flag(&["-q", "--quiet"]),
+        /// Print the result as one JSON object
+        json: bool = flag(&["--json"]),
+        /// Seed for `random` lines that do not set their own
+        seed: Option<String> = option(&["--seed"], "NUMBER"),
+        /// Scenario file with one event per line
+        script: String = positional("script").complete(ShellCompletionKind::Files),
+    }
 }
 
-/// The options and manual page of `verwalter_simulate`.
-pub const TOOL: CliProgramSpec<VerwalterSimulateFlag> = CliProgramSpec {
-    flags: &[
-        CliOption::new(
-            VerwalterSimulateFlag::Config,
-            &["--config-dir"],
-            "Configuration directory that contains the scheduler (default: /etc/verwalter)",
-        )
-        .takes("DIR"),
-        CliOption::new(
-            VerwalterSimulateFlag::Quiet,
-            &["-q", "--quiet"],
-            "Print only failed expectations",
-        ),
-        CliOption::new(
-            VerwalterSimulateFlag::Json,
-            &["--json"],
-            "Print the result as one JSON object",
-        ),
-        CliOption::new(
-            VerwalterSimulateFlag::Seed,
-            &["--seed"],
-            "Seed for `random` lines that do not set their own",
-        )
-        .takes("NUMBER"),
-    ],
-    positionals: &[PositionalArg {
-        name: "script",
-        arity: PositionalArgArity::Required,
-        help: "Scenario file with one event per line",
-        completion: ShellCompletionKind::Files,
-    }],
-    value_completions: &[("DIR", ShellCompletionKind::Directories)],
+pub const TOOL: CliProgramSpec = CliProgramSpec {
     manual: ManPageContent {
         section: 1,
         description: &[
@@ -134,7 +103,7 @@ pub const TOOL: CliProgramSpec<VerwalterSimulateFlag> = CliProgramSpec {
         ],
         see_also: &["verwalter_plan(1)", "verwalter(8)"],
     },
-    ..CliProgramSpec::new(
+    ..CliProgramSpec::of::<SimulateOptions>(
         "verwalter_simulate",
         "runs a scheduler against a simulated cluster",
     )

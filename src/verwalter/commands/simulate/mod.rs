@@ -23,7 +23,7 @@ use verwalter_node::scheduler::SchedulerResourceLimits;
 use verwalter_node::scheduler::standalone::StandaloneScheduler;
 use verwalter_node::scheduler::worker::SchedulerRunReport;
 
-use self::flags::{EXIT_FAILED, TOOL, VerwalterSimulateFlag};
+use self::flags::{EXIT_FAILED, SimulateOptions, TOOL};
 use self::scenarios::{RandomScenarioRules, check_condition};
 use self::script::{InstanceCountCondition, RandomScenarioParams, SimulatorStatement};
 use self::world::SimulatedCluster;
@@ -48,32 +48,24 @@ struct SimulationFailure {
 
 /// Runs `verwalter_simulate` and returns its exit code.
 pub fn main() -> i32 {
-    run_command(&TOOL, |parsed| {
-        let config = Path::new(
-            parsed
-                .last(VerwalterSimulateFlag::Config)
-                .unwrap_or("/etc/verwalter"),
-        );
-        let file = parsed.positionals.first().map_or("", String::as_str);
+    run_command(&TOOL, |options: SimulateOptions| {
+        let file = &options.script;
         let script = std::fs::File::open(file)
             .and_then(common::text::read)
             .map_err(|e| format!("cannot read {file}: {e}"))?;
         let mut steps = script::parse(&script).map_err(|e| format!("{file}:{e}"))?;
-        if let Some(seed) = parsed.last(VerwalterSimulateFlag::Seed) {
+        if let Some(seed) = options.seed {
             let seed = seed
                 .parse()
                 .map_err(|_| format!("--seed: expected a number, found {seed:?}"))?;
             set_default_seed(&mut steps, seed);
         }
-        let output = match (
-            parsed.has(VerwalterSimulateFlag::Json),
-            parsed.has(VerwalterSimulateFlag::Quiet),
-        ) {
+        let output = match (options.json, options.quiet) {
             (true, _) => SimulatorOutputFormat::Json,
             (false, true) => SimulatorOutputFormat::Quiet,
             (false, false) => SimulatorOutputFormat::Text,
         };
-        let mut simulation = SimulationScriptRunner::new(config, output);
+        let mut simulation = SimulationScriptRunner::new(&options.config_dir, output);
         let result = steps.iter().try_for_each(|(line, step)| {
             simulation
                 .execute(*line, step)

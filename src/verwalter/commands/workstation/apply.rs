@@ -1,63 +1,63 @@
 //! `verwalter apply`, which deploys the cluster directory.
 
+use common::cli::{CliProgramSpec, options};
 use verwalter_model::failure::{CommandResult, run_command};
 
-use super::flags::{
-    CLUSTER, DRY_RUN, FORCE, WorkstationArgs, WorkstationOption, WorkstationProgram, configuring_program,
-};
-use super::select_cluster;
+use super::flags::{ChangeOptions, ClusterOption, configuring_program};
 use crate::cluster_directory::apply::{ConfigurationChange, OwnedCluster, PendingClusterFile};
 use crate::cluster_directory::revocation;
 use crate::prompt::confirm;
 
-pub const TOOL: WorkstationProgram = WorkstationProgram {
-    flags: &[CLUSTER, DRY_RUN, FORCE],
-    ..configuring_program(
-        "verwalter apply",
-        "deploys your edits of the cluster directory to all nodes",
-    )
-};
+options! {
+    struct Options {
+        cluster: ClusterOption,
+        change: ChangeOptions,
+    }
+}
+
+pub const TOOL: CliProgramSpec = configuring_program::<Options>(
+    "verwalter apply",
+    "deploys your edits of the cluster directory to all nodes",
+);
 
 pub fn main() -> i32 {
-    run_command(&TOOL, |parsed| {
+    run_command(&TOOL, |options: Options| {
         let change = ConfigurationChange {
             allows_deleted_files: true,
             ..ConfigurationChange::default()
         };
-        apply_change(&parsed, &select_cluster(&parsed)?, change)
+        apply_change(&options.change, &options.cluster.select()?, change, false)
     })
 }
 
 pub(super) fn apply_files(
-    parsed: &WorkstationArgs,
+    options: &ChangeOptions,
     cluster: &OwnedCluster,
     files: Vec<PendingClusterFile>,
 ) -> CommandResult {
-    apply_change(
-        parsed,
-        cluster,
-        ConfigurationChange {
-            files,
-            ..ConfigurationChange::default()
-        },
-    )
+    let change = ConfigurationChange {
+        files,
+        ..ConfigurationChange::default()
+    };
+    apply_change(options, cluster, change, false)
 }
 
 pub(super) fn apply_change(
-    parsed: &WorkstationArgs,
+    options: &ChangeOptions,
     cluster: &OwnedCluster,
     mut change: ConfigurationChange,
+    needs_confirmation: bool,
 ) -> CommandResult {
-    change.is_forced = parsed.has(WorkstationOption::Force);
+    change.is_forced = options.force;
     let planned = change.plan(cluster, false);
-    if parsed.has(WorkstationOption::DryRun) {
+    if options.dry_run {
         return Ok(planned.map(drop)?);
     }
     let active = match planned {
         Ok(active) => active,
         Err(problem) => return revocation::finish(cluster, &change, problem.into()),
     };
-    if change.removed_application.is_some() && !parsed.has(WorkstationOption::Yes) {
+    if needs_confirmation {
         confirm()?;
     }
     change.write(cluster, Some(&active))?;

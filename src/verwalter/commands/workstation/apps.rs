@@ -1,56 +1,59 @@
 //! `verwalter apps`, which lists and removes applications.
 
-use common::cli::CliSubcommandSpec;
+use common::cli::{CliProgramSpec, options};
 use serde_json::json;
 use verwalter_model::application::health::ApplicationState;
 use verwalter_model::application::sites::whole_domains;
 use verwalter_model::failure::{CommandResult, run_command};
 
 use super::apply::apply_change;
-use super::flags::{
-    APP, CLUSTER, DRY_RUN, FORCE, WorkstationArgs, WorkstationOption, WorkstationProgram, YES,
-    configuring_program, list_command,
-};
-use super::{active_configuration, print_list, select_cluster};
-use crate::cluster_directory::apply::{ConfigurationChange, OwnedCluster, PendingClusterFile};
+use super::flags::{APP, ChangeOptions, ClusterOption, ListOptions, YES, configuring_program};
+use super::{active_configuration, print_list};
+use crate::cluster_directory::apply::{ConfigurationChange, PendingClusterFile};
 use crate::cluster_directory::key_files;
 
-pub const TOOL: WorkstationProgram = WorkstationProgram {
+options! {
+    enum Command {
+        /// List the applications with their states (default)
+        "list" => List(ListOptions),
+        /// Stop an application and delete its releases. Its volumes stay on the nodes
+        "remove" => Remove(RemoveOptions),
+    }
+}
+
+options! {
+    struct RemoveOptions {
+        cluster: ClusterOption,
+        yes: bool = YES,
+        change: ChangeOptions,
+        application: String = APP,
+    }
+}
+
+pub const TOOL: CliProgramSpec = CliProgramSpec {
     examples: &["verwalter apps remove shop"],
-    commands: &[
-        list_command("List the applications with their states (default)"),
-        CliSubcommandSpec {
-            name: "remove",
-            about: "Stop an application and delete its releases. Its volumes stay on the nodes",
-            flags: &[CLUSTER, YES, DRY_RUN, FORCE],
-            positionals: &[APP],
-        },
-    ],
-    ..configuring_program(
+    ..configuring_program::<Command>(
         "verwalter apps",
         "lists and removes applications. `verwalter new` creates one",
     )
 };
 
 pub fn main() -> i32 {
-    run_command(&TOOL, |parsed| {
-        let cluster = select_cluster(&parsed)?;
-        match parsed.positional(0) {
-            "remove" => remove(&parsed, &cluster, parsed.positional(1)),
-            _ => list(&parsed, &cluster),
-        }
+    run_command(&TOOL, |command| match command {
+        Command::List(options) => list(options),
+        Command::Remove(options) => remove(options),
     })
 }
 
-fn list(parsed: &WorkstationArgs, cluster: &OwnedCluster) -> CommandResult {
-    let active = active_configuration(cluster)?;
+fn list(options: ListOptions) -> CommandResult {
+    let active = active_configuration(&options.cluster.select()?)?;
     let rows = active.applications.iter().map(|(name, settings)| {
         let summary = active.summaries.get(name);
         let state = summary.map_or(ApplicationState::Unknown, |summary| summary.state);
         let domains = Vec::from_iter(whole_domains(&settings.domains));
         json!({
             "name": name,
-            "state": if parsed.has(WorkstationOption::Json) { json!(state) } else { json!(state.to_string()) },
+            "state": if options.json { json!(state) } else { json!(state.to_string()) },
             "version": summary.and_then(|summary| summary.version.as_ref()),
             "data": settings.data,
             "maintenance": settings.maintenance.is_some(),
@@ -58,13 +61,15 @@ fn list(parsed: &WorkstationArgs, cluster: &OwnedCluster) -> CommandResult {
         })
     });
     print_list(
-        parsed,
+        options.json,
         ["name", "state", "version", "data", "maintenance", "domains"],
         rows.collect(),
     )
 }
 
-fn remove(parsed: &WorkstationArgs, cluster: &OwnedCluster, application: &str) -> CommandResult {
+fn remove(options: RemoveOptions) -> CommandResult {
+    let cluster = &options.cluster.select()?;
+    let application = options.application.as_str();
     // After an interrupted removal, only the nodes have the application.
     if !cluster.fetch()?.application_data.contains_key(application) {
         cluster.sandbox(application)?;
@@ -84,5 +89,5 @@ fn remove(parsed: &WorkstationArgs, cluster: &OwnedCluster, application: &str) -
         removed_application: Some(application.into()),
         ..ConfigurationChange::default()
     };
-    apply_change(parsed, cluster, change)
+    apply_change(&options.change, cluster, change, !options.yes)
 }

@@ -2,8 +2,8 @@
 
 use std::os::fd::AsFd;
 
-use common::cli::CliOption;
 use common::cli::output::print_stderr;
+use common::cli::{CliProgramSpec, option, options};
 use common::secrets::openssh;
 use rustc_serialize::base64::{STANDARD, ToBase64};
 use sys::host_program;
@@ -13,10 +13,7 @@ use verwalter_model::secrets_key;
 use verwalter_node::host::files::read_optional;
 
 use super::apply::apply_files;
-use super::flags::{
-    APP, CLUSTER, WorkstationArgs, WorkstationOption, WorkstationProgram, configuring_program,
-};
-use super::select_cluster;
+use super::flags::{APP, ChangeOptions, ClusterOption, configuring_program};
 use crate::cluster_directory::apply::OwnedCluster;
 use crate::cluster_directory::{fetch_preflight, key_files};
 use crate::provision::server::SetupServer;
@@ -28,38 +25,29 @@ const TEMPLATE: &str = include_str!("github-workflow.yaml");
 /// GitHub's runner for each CPU architecture. Building for another architecture would need an emulator.
 const RUNNERS: [(&str, &str); 2] = [("x86_64", "ubuntu-24.04"), ("aarch64", "ubuntu-24.04-arm")];
 
-pub const TOOL: WorkstationProgram = WorkstationProgram {
+options! {
+    struct Options {
+        /// The branch to deploy (default: main)
+        branch: String = option(&["--branch"], "NAME").default("main"),
+        /// Name of the new key (default: github-APP)
+        name: Option<String> = option(&["--name"], "NAME"),
+        /// A node as the runner reaches it, such as ssh://HOST:PORT; may be repeated (default: all nodes)
+        destinations: Vec<String> = option(&["--to"], "ADDRESS"),
+        cluster: ClusterOption,
+        application: String = APP,
+    }
+}
+
+pub const TOOL: CliProgramSpec = CliProgramSpec {
     examples: &["verwalter ci shop"],
-    flags: &[
-        CliOption::new(
-            WorkstationOption::Branch,
-            &["--branch"],
-            "The branch to deploy (default: main)",
-        )
-        .takes("NAME"),
-        CliOption::new(
-            WorkstationOption::Name,
-            &["--name"],
-            "Name of the new key (default: github-APP)",
-        )
-        .takes("NAME"),
-        CliOption::new(
-            WorkstationOption::To,
-            &["--to"],
-            "A node as the runner reaches it, such as ssh://HOST:PORT; may be repeated (default: all nodes)",
-        )
-        .takes("ADDRESS"),
-        CLUSTER,
-    ],
-    positionals: &[APP],
-    ..configuring_program(
+    ..configuring_program::<Options>(
         "verwalter ci",
         "creates a deploy key, and prints a GitHub Actions workflow to stdout and its secret to stderr",
     )
 };
 
 pub fn main() -> i32 {
-    run_command(&TOOL, |parsed| run(&parsed))
+    run_command(&TOOL, run)
 }
 
 /// The values in the workflow. None has a character that YAML, a shell or GitHub would interpret there.
@@ -69,9 +57,9 @@ struct Workflow<'a> {
 }
 
 impl<'a> Workflow<'a> {
-    fn parse(parsed: &'a WorkstationArgs) -> Result<Workflow<'a>, String> {
-        let application = parsed.positional(0);
-        let branch = parsed.last(WorkstationOption::Branch).unwrap_or("main");
+    fn parse(options: &'a Options) -> Result<Workflow<'a>, String> {
+        let application = &options.application;
+        let branch = &options.branch;
         let is_plain = |c: char| c.is_ascii_alphanumeric() || "-._/".contains(c);
         if !is_application_name(application) {
             Err(format!(
@@ -107,21 +95,19 @@ impl<'a> Workflow<'a> {
     }
 }
 
-fn run(parsed: &WorkstationArgs) -> CommandResult {
-    let workflow = Workflow::parse(parsed).map_err(CommandFailure::usage)?;
+fn run(options: Options) -> CommandResult {
+    let workflow = Workflow::parse(&options).map_err(CommandFailure::usage)?;
     let application = workflow.application;
-    let mut destinations = parsed.values(WorkstationOption::To);
+    let mut destinations = options.destinations.clone();
     if let Some(text) = destinations.iter().find(|to| SshDestination::parse(to).is_none()) {
         return Err(CommandFailure::usage(format!(
             "--to {text}: expected ssh://HOST or ssh://HOST:PORT"
         )));
     }
-    let cluster = select_cluster(parsed)?;
+    let cluster = options.cluster.select()?;
     cluster.require_nodes()?;
     cluster.sandbox(application)?;
-    let name = parsed
-        .last(WorkstationOption::Name)
-        .map_or_else(|| format!("github-{application}"), String::from);
+    let name = options.name.clone().unwrap_or(format!("github-{application}"));
     let key_path = key_files::path(&cluster.directory, &name);
     if !is_application_name(&name) || key_path.exists() {
         return Err(
@@ -152,7 +138,7 @@ fn run(parsed: &WorkstationArgs) -> CommandResult {
         "",
         &[application.into()],
     )?;
-    let applied = with_stdout_on_stderr(|| apply_files(parsed, &cluster, vec![file]));
+    let applied = with_stdout_on_stderr(|| apply_files(&ChangeOptions::default(), &cluster, vec![file]));
     // After a failed deployment, `verwalter apply` activates the key, and this is its only copy.
     if !key_path.exists() {
         return applied;

@@ -1,64 +1,65 @@
 //! `verwalter clusters`, which names the clusters of a workstation and chooses the default.
 
-use std::path::Path;
+use std::path::PathBuf;
 
 use common::cli::output::print_line;
-use common::cli::{CliSubcommandSpec, PositionalArg};
+use common::cli::{CliProgramSpec, options, positional};
 use serde_json::json;
 use verwalter_model::failure::{CommandResult, run_command};
 
-use super::flags::{JSON, WorkstationArgs, WorkstationProgram, list_command, required};
+use super::flags::JSON;
 use super::print_list;
 use crate::cluster_directory::{clusters, vagga_settings};
 use crate::inventory::{ClusterInventory, known_clusters};
 
-const NAME: PositionalArg = required("NAME", "Name of the cluster on this workstation");
+options! {
+    enum Command {
+        /// List the clusters (default)
+        "list" => List(ListOptions),
+        /// Make a cluster the default of verwalter and of `vagga --on`
+        "use" => Use(ClusterName),
+        /// Name or rename the cluster in a directory, such as a new git clone
+        "add" => Add(AddOptions),
+        /// Forget a name. The directory and the servers stay unchanged
+        "remove" => Remove(ClusterName),
+    }
+}
 
-pub const TOOL: WorkstationProgram = WorkstationProgram {
-    commands: &[
-        CliSubcommandSpec {
-            flags: &[JSON],
-            ..list_command("List the clusters (default)")
-        },
-        CliSubcommandSpec {
-            name: "use",
-            about: "Make a cluster the default of verwalter and of `vagga --on`",
-            flags: &[],
-            positionals: &[NAME],
-        },
-        CliSubcommandSpec {
-            name: "add",
-            about: "Name or rename the cluster in a directory, such as a new git clone",
-            flags: &[],
-            positionals: &[NAME, required("DIR", "The directory that contains nodes.yaml")],
-        },
-        CliSubcommandSpec {
-            name: "remove",
-            about: "Forget a name. The directory and the servers stay unchanged",
-            flags: &[],
-            positionals: &[NAME],
-        },
-    ],
-    ..WorkstationProgram::new(
-        "verwalter clusters",
-        "lists the clusters of this workstation, and chooses the default",
-    )
-};
+options! {
+    struct ListOptions {
+        json: bool = JSON,
+    }
+
+    struct ClusterName {
+        /// Name of the cluster on this workstation
+        name: String = positional("NAME"),
+    }
+
+    struct AddOptions {
+        cluster: ClusterName,
+        /// The directory that contains nodes.yaml
+        directory: PathBuf = positional("DIR"),
+    }
+}
+
+pub const TOOL: CliProgramSpec = CliProgramSpec::of::<Command>(
+    "verwalter clusters",
+    "lists the clusters of this workstation, and chooses the default",
+);
 
 pub fn main() -> i32 {
-    run_command(&TOOL, |parsed| {
-        let name = parsed.positional(1);
-        match parsed.positional(0) {
-            "use" => make_default(name)?,
-            "add" => clusters::add(name, Path::new(parsed.positional(2)))?,
-            "remove" => clusters::remove(name)?,
-            _ => {}
+    run_command(&TOOL, |command| {
+        match command {
+            Command::List(options) => return list(options.json),
+            Command::Use(cluster) => make_default(&cluster.name)?,
+            Command::Add(options) => clusters::add(&options.cluster.name, &options.directory)?,
+            Command::Remove(cluster) => clusters::remove(&cluster.name)?,
         }
-        list(&parsed)
+        list(false)
     })
 }
 
-fn list(parsed: &WorkstationArgs) -> CommandResult {
+fn list(is_json: bool) -> CommandResult {
     let default = clusters::default_name();
     let rows = known_clusters().into_iter().map(|(name, directory)| {
         let nodes = ClusterInventory::read(&directory).into_iter().flat_map(|inventory| inventory.nodes);
@@ -67,7 +68,7 @@ fn list(parsed: &WorkstationArgs) -> CommandResult {
             "nodes": Vec::from_iter(nodes.map(|node| node.name)),
         })
     });
-    print_list(parsed, ["name", "default", "nodes", "directory"], rows.collect())
+    print_list(is_json, ["name", "default", "nodes", "directory"], rows.collect())
 }
 
 fn make_default(name: &str) -> Result<(), String> {

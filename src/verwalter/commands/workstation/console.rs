@@ -1,60 +1,49 @@
 //! The command line of `verwalter console`.
 
-use std::path::Path;
+use std::path::PathBuf;
 
-use common::cli::CliOption;
+use common::application::command_line::file_option;
+use common::cli::{CliProgramSpec, flag, option, options};
 use verwalter_model::failure::{CommandFailure, run_command};
 
-use super::flags::{CLUSTER, WorkstationOption, WorkstationProgram};
 use super::session;
+use crate::cluster_directory::clusters::CLUSTER;
 use crate::transport::{ClusterConnection, console};
 
-pub const TOOL: WorkstationProgram = WorkstationProgram {
+options! {
+    struct Options {
+        /// Serve the web UI on this local port, even if it has a domain
+        port: Option<u16> = option(&["--port"], "PORT") => parse_port,
+        /// Only print the link
+        no_browser: bool = flag(&["--no-browser"]),
+        cluster: Option<String> = CLUSTER,
+        /// A node as ssh://HOST, instead of --cluster; may be repeated
+        nodes: Vec<String> = option(&["--to"], "ADDRESS"),
+        /// With --to, your private key
+        key: Option<PathBuf> = file_option(&["--key"]),
+        /// With --to, accept only the host keys in this file
+        known_hosts: Option<PathBuf> = file_option(&["--known-hosts"]),
+    }
+}
+
+fn parse_port(text: &str) -> Result<u16, String> {
+    text.parse()
+        .map_err(|_| "--port: expected a number up to 65535".into())
+}
+
+pub const TOOL: CliProgramSpec = CliProgramSpec {
     examples: &["verwalter console"],
-    flags: &[
-        CliOption::new(
-            WorkstationOption::Port,
-            &["--port"],
-            "Serve the web UI on this local port, even if it has a domain",
-        )
-        .takes("PORT"),
-        CliOption::new(
-            WorkstationOption::NoBrowser,
-            &["--no-browser"],
-            "Only print the link",
-        ),
-        CLUSTER,
-        CliOption::new(
-            WorkstationOption::To,
-            &["--to"],
-            "A node as ssh://HOST, instead of --cluster; may be repeated",
-        )
-        .takes("ADDRESS"),
-        CliOption::new(WorkstationOption::Key, &["--key"], "With --to, your private key").takes("FILE"),
-        CliOption::new(
-            WorkstationOption::KnownHosts,
-            &["--known-hosts"],
-            "With --to, accept only the host keys in this file",
-        )
-        .takes("FILE"),
-    ],
-    ..WorkstationProgram::new("verwalter console", "opens the web UI, logged in with your key")
+    ..CliProgramSpec::of::<Options>("verwalter console", "opens the web UI, logged in with your key")
 };
 
 pub fn main() -> i32 {
-    run_command(&TOOL, |parsed| {
-        let Ok(port) = parsed.last(WorkstationOption::Port).map(str::parse).transpose() else {
-            return Err(CommandFailure::usage("--port: expected a number up to 65535"));
-        };
-        let (selected, nodes) = (
-            parsed.last(WorkstationOption::Cluster),
-            parsed.values(WorkstationOption::To),
-        );
-        let known_hosts = parsed.last(WorkstationOption::KnownHosts).map(Path::new);
-        let connection = match parsed.last(WorkstationOption::Key) {
+    run_command(&TOOL, |options: Options| {
+        let (selected, nodes) = (options.cluster.as_deref(), options.nodes);
+        let known_hosts = options.known_hosts.as_deref();
+        let connection = match options.key {
             None if nodes.is_empty() && known_hosts.is_none() => session::connect(selected)?,
             Some(key) if !nodes.is_empty() && selected.is_none() => {
-                ClusterConnection::open(&nodes, Path::new(key), known_hosts)?
+                ClusterConnection::open(&nodes, &key, known_hosts)?
             }
             _ => {
                 return Err(CommandFailure::usage(
@@ -62,6 +51,6 @@ pub fn main() -> i32 {
                 ));
             }
         };
-        console::run(&connection, port, !parsed.has(WorkstationOption::NoBrowser))
+        console::run(&connection, options.port, !options.no_browser)
     })
 }

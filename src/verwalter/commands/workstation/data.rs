@@ -1,19 +1,21 @@
 //! `verwalter move`, `recover` and `drain --move-data`, which give an application another data node.
 
+use common::application::command_line::RESTORE_SECRETS;
 use common::cli::output::print_line;
-use common::cli::{CliOption, CliProgramSpec, ManPageContent, PositionalArg, PositionalArgArity};
+use common::cli::{CliProgramSpec, ManPageContent, flag, option, options, positional};
 use verwalter_model::failure::{CommandFailure, CommandResult, run_command};
 use verwalter_model::ssh::requests::{DataCommand, RestoreRequest};
 use verwalter_node::backups::catalog::VolumeBackup;
 use verwalter_node::data_operations::EXIT_NOT_READY;
 
-use super::flags::{APP, CLUSTER, WorkstationArgs, WorkstationOption, WorkstationProgram, YES, required};
-use super::{active_applications, select_cluster};
+use super::active_applications;
+use super::flags::{APP, ClusterOption, YES};
 use crate::app::data::{DataClient, describe, require_answer};
 use crate::app::data_release::{self, ReleasePolicy};
 use crate::app::point_in_time;
 use crate::app::target::ApplicationTarget;
 use crate::cluster_directory::apply::OwnedCluster;
+use crate::completion::NODES;
 use crate::provision::quorum;
 
 const EXIT_NO_BACKUP: i32 = 3;
@@ -37,81 +39,59 @@ const MANUAL: ManPageContent = ManPageContent {
     see_also: &["verwalter(8)"],
 };
 
-pub const MOVE: WorkstationProgram = WorkstationProgram {
+options! {
+    struct MoveOptions {
+        cluster: ClusterOption,
+        application: String = APP,
+        /// The new data node
+        node: String = positional("NODE").complete(NODES),
+    }
+
+    struct RecoverOptions {
+        /// The backup to restore, without PostgreSQL's log (default: the latest, with the log)
+        backup: Option<String> = option(&["--backup"], "ID"),
+        /// Return to the backup's release without asking (the default with --yes)
+        with_release: bool = flag(&["--with-release"]),
+        /// Keep the running release, even if the backup belongs to another one
+        data_only: bool = flag(&["--data-only"]),
+        restores_secrets: bool = RESTORE_SECRETS,
+        /// Let the volumes that the backup lacks start empty
+        allows_empty_volumes: bool = flag(&["--allow-empty-volumes"]),
+        yes: bool = YES,
+        cluster: ClusterOption,
+        application: String = APP,
+        /// The new data node (default: one that has the backup)
+        node: Option<String> = positional("NODE").complete(NODES),
+    }
+}
+
+pub const MOVE: CliProgramSpec = CliProgramSpec {
     examples: &["verwalter move shop beta"],
-    flags: &[CLUSTER],
-    positionals: &[
-        APP,
-        PositionalArg {
-            completion: crate::completion::NODES,
-            ..required("NODE", "The new data node")
-        },
-    ],
     manual: MANUAL,
-    ..CliProgramSpec::new(
+    ..CliProgramSpec::of::<MoveOptions>(
         "verwalter move",
         "moves an application's volumes to another node, with a short interruption",
     )
 };
 
-pub const RECOVER: WorkstationProgram = WorkstationProgram {
+pub const RECOVER: CliProgramSpec = CliProgramSpec {
     examples: &["verwalter recover shop"],
-    flags: &[
-        CliOption::new(
-            WorkstationOption::Backup,
-            &["--backup"],
-            "The backup to restore, without PostgreSQL's log (default: the latest, with the log)",
-        )
-        .takes("ID"),
-        CliOption::new(
-            WorkstationOption::WithRelease,
-            &["--with-release"],
-            "Return to the backup's release without asking (the default with --yes)",
-        ),
-        CliOption::new(
-            WorkstationOption::DataOnly,
-            &["--data-only"],
-            "Keep the running release, even if the backup belongs to another one",
-        ),
-        CliOption::new(
-            WorkstationOption::RestoreSecrets,
-            &["--restore-secrets"],
-            "Also restore the earlier values of secrets that have been replaced",
-        ),
-        CliOption::new(
-            WorkstationOption::AllowEmptyVolumes,
-            &["--allow-empty-volumes"],
-            "Let the volumes that the backup lacks start empty",
-        ),
-        YES,
-        CLUSTER,
-    ],
-    positionals: &[
-        APP,
-        PositionalArg {
-            arity: PositionalArgArity::Optional,
-            completion: crate::completion::NODES,
-            ..required("NODE", "The new data node (default: one that has the backup)")
-        },
-    ],
     manual: MANUAL,
-    ..CliProgramSpec::new(
+    ..CliProgramSpec::of::<RecoverOptions>(
         "verwalter recover",
         "restores an application's backup on another node after its data node is lost",
     )
 };
 
 pub fn move_main() -> i32 {
-    run_command(&MOVE, |parsed| {
-        move_data(
-            &connect(&select_cluster(&parsed)?, parsed.positional(0))?,
-            Some(parsed.positional(1)),
-        )
+    run_command(&MOVE, |options: MoveOptions| {
+        let client = connect(&options.cluster.select()?, &options.application)?;
+        move_data(&client, Some(&options.node))
     })
 }
 
 pub fn recover_main() -> i32 {
-    run_command(&RECOVER, |parsed| recover(&parsed))
+    run_command(&RECOVER, recover)
 }
 
 /// Moves the data of every application off `node`. Stops at the first move that fails.
@@ -138,12 +118,7 @@ fn connect(cluster: &OwnedCluster, application: &str) -> Result<DataClient, Stri
         Some(settings) if !settings.replica_nodes.is_empty() => Err(format!(
             "{application} has replicated services, which copy their own data; replace the node in `replica-nodes` instead"
         )),
-        Some(_) => DataClient::connect(ApplicationTarget {
-            application: application.into(),
-            connection: cluster.connection()?.clone(),
-            known_hosts: cluster.known_hosts(),
-            key_file: cluster.inventory.owner_key_path()?,
-        }),
+        Some(_) => DataClient::connect(ApplicationTarget::as_owner(cluster, application)?),
     }
 }
 
@@ -206,13 +181,9 @@ fn without_log(application: &str, backup: &VolumeBackup) -> String {
     )
 }
 
-fn recover(parsed: &WorkstationArgs) -> CommandResult {
-    let policy = ReleasePolicy::from_options(
-        parsed.has(WorkstationOption::WithRelease),
-        parsed.has(WorkstationOption::DataOnly),
-        parsed.has(WorkstationOption::Yes),
-    )?;
-    let (cluster, application) = (select_cluster(parsed)?, parsed.positional(0));
+fn recover(options: RecoverOptions) -> CommandResult {
+    let policy = ReleasePolicy::from_options(options.with_release, options.data_only, options.yes)?;
+    let (cluster, application) = (options.cluster.select()?, options.application.as_str());
     let client = connect(&cluster, application)?;
     let overview = &client.view.overview;
     if overview.status.is_stateless {
@@ -231,7 +202,7 @@ fn recover(parsed: &WorkstationArgs) -> CommandResult {
                 another node"
         )));
     }
-    let nodes = candidates(&client, parsed.positionals.get(1).map(String::as_str))?;
+    let nodes = candidates(&client, options.node.as_deref())?;
     let catalog = client.catalog()?;
     if catalog.backups.is_empty() && catalog.errors.is_empty() {
         return Err(
@@ -240,14 +211,14 @@ fn recover(parsed: &WorkstationArgs) -> CommandResult {
             ),
         );
     }
-    let backup = catalog.find(application, parsed.last(WorkstationOption::Backup))?;
+    let backup = catalog.find(application, options.backup.as_deref())?;
     let target = nodes
         .into_iter()
         .min_by_key(|node| !backup.places().contains(&node.as_str()))
         .ok_or_else(no_node_error)?;
     let old_node = overview.status.data.as_ref().map(|data| &data.node);
     let unreachable = old_node.filter(|node| !client.view.reports.contains_key(*node));
-    let uses_log = backup.log.is_some() && !parsed.has(WorkstationOption::Backup);
+    let uses_log = backup.log.is_some() && options.backup.is_none();
     let log = uses_log.then(|| client.log_catalog(None)).transpose();
     let log =
         log.map_err(|reason| CommandFailure::new(reason).with_next_step(without_log(application, backup)))?;
@@ -272,9 +243,9 @@ fn recover(parsed: &WorkstationArgs) -> CommandResult {
         "This restores {data} on {target}.\nAll later writes will be lost."
     ));
     let mut release = data_release::choose(&client.view, &wanted, policy)?;
-    release.restores_secrets = parsed.has(WorkstationOption::RestoreSecrets);
+    release.restores_secrets = options.restores_secrets;
     match unreachable {
-        _ if parsed.has(WorkstationOption::Yes) => {}
+        _ if options.yes => {}
         Some(node) => require_answer(
             &format!(
                 "{node} is unreachable, but could still accept writes.\nPower {node} off and remove it from DNS, then type its name: "
@@ -291,7 +262,7 @@ fn recover(parsed: &WorkstationArgs) -> CommandResult {
         id: backup.id.clone(),
         is_recovery: true,
         volumes: Default::default(),
-        allows_empty_volumes: parsed.has(WorkstationOption::AllowEmptyVolumes),
+        allows_empty_volumes: options.allows_empty_volumes,
         release,
     };
     let result = client.run(

@@ -1,6 +1,7 @@
 //! `verwalter domains`, which lists, adds and removes the domains of applications.
 
-use common::cli::{CliOption, CliSubcommandSpec};
+use common::application::command_line::file_option;
+use common::cli::{CliProgramSpec, flag, options, positional};
 use serde_json::json;
 use verwalter_model::application::own_certificate;
 use verwalter_model::application::sites::split_route;
@@ -10,77 +11,66 @@ use zeroize::Zeroizing;
 
 use super::apply::apply_files;
 use super::copies::GeneratedLogins;
-use super::flags::{
-    APP, CLUSTER, DRY_RUN, FORCE, WorkstationArgs, WorkstationOption, WorkstationProgram,
-    configuring_program, list_command, required,
-};
-use super::{active_applications, print_list, select_cluster};
+use super::flags::{APP, ChangeOptions, ClusterOption, ListOptions, configuring_program};
+use super::{active_applications, print_list};
 use crate::app::encrypt::fetch_secrets_key;
 use crate::app::target::ApplicationTarget;
 use crate::cluster_directory::apply::OwnedCluster;
 use crate::workstation::new::{add_domains, parse_domains, warn_about_dns};
 
-pub const TOOL: WorkstationProgram = WorkstationProgram {
+options! {
+    enum Command {
+        /// List the domains of all applications (default)
+        "list" => List(ListOptions),
+        /// Serve a domain over HTTPS, or change an existing one
+        "add" => Add(AddOptions),
+        /// Stop serving a domain, and delete its path routes and settings
+        "remove" => Remove(RemoveOptions),
+    }
+}
+
+options! {
+    struct AddOptions {
+        /// Use your own certificate chain, in PEM format
+        certificate: Option<String> = file_option(&["--certificate"]),
+        /// The certificate's private key, which is stored encrypted
+        private_key: Option<String> = file_option(&["--private-key"]),
+        /// Stop using your own certificate
+        is_automatic: bool = flag(&["--automatic-certificate"]),
+        cluster: ClusterOption,
+        change: ChangeOptions,
+        application: String = APP,
+        /// A domain or DOMAIN/PATH. Without =SERVICE, requests go to the only web service
+        domain: String = positional("DOMAIN[=SERVICE]"),
+    }
+
+    struct RemoveOptions {
+        cluster: ClusterOption,
+        change: ChangeOptions,
+        /// A domain or DOMAIN/PATH
+        domain: String = positional("DOMAIN"),
+    }
+}
+
+pub const TOOL: CliProgramSpec = CliProgramSpec {
     examples: &["verwalter domains add shop www.example.com"],
-    commands: &[
-        list_command("List the domains of all applications (default)"),
-        CliSubcommandSpec {
-            name: "add",
-            about: "Serve a domain over HTTPS, or change an existing one",
-            flags: &[
-                CliOption::new(
-                    WorkstationOption::Certificate,
-                    &["--certificate"],
-                    "Use your own certificate chain, in PEM format",
-                )
-                .takes("FILE"),
-                CliOption::new(
-                    WorkstationOption::PrivateKey,
-                    &["--private-key"],
-                    "The certificate's private key, which is stored encrypted",
-                )
-                .takes("FILE"),
-                CliOption::new(
-                    WorkstationOption::AutomaticCertificate,
-                    &["--automatic-certificate"],
-                    "Stop using your own certificate",
-                ),
-                CLUSTER,
-                DRY_RUN,
-                FORCE,
-            ],
-            positionals: &[
-                APP,
-                required(
-                    "DOMAIN[=SERVICE]",
-                    "A domain or DOMAIN/PATH. Without =SERVICE, requests go to the only web service",
-                ),
-            ],
-        },
-        CliSubcommandSpec {
-            name: "remove",
-            about: "Stop serving a domain, and delete its path routes and settings",
-            flags: &[CLUSTER, DRY_RUN, FORCE],
-            positionals: &[required("DOMAIN", "A domain or DOMAIN/PATH")],
-        },
-    ],
-    ..configuring_program(
+    ..configuring_program::<Command>(
         "verwalter domains",
         "lists, adds and removes the domains of applications",
     )
 };
 
 pub fn main() -> i32 {
-    run_command(&TOOL, |parsed| match parsed.positional(0) {
-        "add" => add(&parsed),
-        "remove" => remove(&parsed),
-        _ => list(&parsed),
+    run_command(&TOOL, |command| match command {
+        Command::List(options) => list(options),
+        Command::Add(options) => add(options),
+        Command::Remove(options) => remove(options),
     })
 }
 
-fn list(parsed: &WorkstationArgs) -> CommandResult {
+fn list(options: ListOptions) -> CommandResult {
     let mut rows = Vec::new();
-    for (application, settings) in active_applications(&select_cluster(parsed)?)? {
+    for (application, settings) in active_applications(&options.cluster.select()?)? {
         for (domain, service) in &settings.domains {
             let service = (!service.is_empty()).then_some(service);
             let site = settings.sites.get(split_route(domain).0);
@@ -92,25 +82,25 @@ fn list(parsed: &WorkstationArgs) -> CommandResult {
             rows.push(json!({"domain": domain, "application": application, "service": service, "certificate": certificate}));
         }
     }
-    print_list(parsed, ["domain", "application", "service", "certificate"], rows)
+    print_list(
+        options.json,
+        ["domain", "application", "service", "certificate"],
+        rows,
+    )
 }
 
-fn add(parsed: &WorkstationArgs) -> CommandResult {
-    let domains = parse_domains(parsed.positionals_from(2)).map_err(CommandFailure::usage)?;
-    let is_automatic = parsed.has(WorkstationOption::AutomaticCertificate);
-    let own_files = match (
-        parsed.last(WorkstationOption::Certificate),
-        parsed.last(WorkstationOption::PrivateKey),
-    ) {
+fn add(options: AddOptions) -> CommandResult {
+    let domains = parse_domains(&[options.domain]).map_err(CommandFailure::usage)?;
+    let own_files = match (&options.certificate, &options.private_key) {
         (None, None) => None,
-        (Some(chain), Some(key)) if !is_automatic => Some((chain, key)),
+        (Some(chain), Some(key)) if !options.is_automatic => Some((chain, key)),
         _ => {
             return Err(CommandFailure::usage(
                 "pass either both --certificate and --private-key, or --automatic-certificate",
             ));
         }
     };
-    let (cluster, application) = (select_cluster(parsed)?, parsed.positional(1));
+    let (cluster, application) = (options.cluster.select()?, &options.application);
     let mut sandbox = cluster.sandbox(application)?;
     add_domains(&cluster.directory, application, &mut sandbox, &domains)?;
     for domain in domains.keys() {
@@ -122,7 +112,7 @@ fn add(parsed: &WorkstationArgs) -> CommandResult {
             sandbox.set(&["sites", host, "private-key"], key)?;
             continue;
         }
-        if is_automatic {
+        if options.is_automatic {
             sandbox.unset(&["sites", host, "certificate"])?;
             sandbox.unset(&["sites", host, "private-key"])?;
         }
@@ -130,7 +120,7 @@ fn add(parsed: &WorkstationArgs) -> CommandResult {
     }
     let logins = GeneratedLogins::add_to(&mut sandbox, application)?;
     let (path, text) = (sandbox.path.clone(), sandbox.text.clone());
-    let result = apply_files(parsed, &cluster, vec![sandbox]);
+    let result = apply_files(&options.change, &cluster, vec![sandbox]);
     // The file can have been written although applying it has failed.
     if read_optional(&path)? == text {
         logins.print();
@@ -152,18 +142,13 @@ fn encrypt_key(
     key_file: &str,
 ) -> Result<String, String> {
     let key = read_pem(key_file)?;
-    let target = ApplicationTarget {
-        application: application.into(),
-        connection: cluster.connection()?.clone(),
-        known_hosts: cluster.known_hosts(),
-        key_file: cluster.inventory.owner_key_path()?,
-    };
+    let target = ApplicationTarget::as_owner(cluster, application)?;
     own_certificate::encrypt_key(&fetch_secrets_key(&target)?, domain, chain, &key)
 }
 
-fn remove(parsed: &WorkstationArgs) -> CommandResult {
-    let (host, path) = split_route(parsed.positional(1));
-    let (cluster, domain) = (select_cluster(parsed)?, host.to_ascii_lowercase() + path);
+fn remove(options: RemoveOptions) -> CommandResult {
+    let (host, path) = split_route(&options.domain);
+    let (cluster, domain) = (options.cluster.select()?, host.to_ascii_lowercase() + path);
     let mut applications = cluster.local_applications()?.into_iter();
     let Some((application, settings)) =
         applications.find(|(_, settings)| settings.domains.contains_key(&domain))
@@ -183,5 +168,5 @@ fn remove(parsed: &WorkstationArgs) -> CommandResult {
         sandbox.unset(&["application", "domains", route])?;
     }
     sandbox.unset(&["sites", &domain])?;
-    apply_files(parsed, &cluster, vec![sandbox])
+    apply_files(&options.change, &cluster, vec![sandbox])
 }

@@ -1,91 +1,43 @@
 //! The options, arguments and exit codes that the workstation commands share.
 
-use common::cli::{
-    CliOption, CliProgramSpec, CliSubcommandSpec, ManPageContent, ParsedArgs, PositionalArg,
-    PositionalArgArity, ShellCompletionKind,
-};
+pub use common::application::command_line::APP;
+use common::cli::{CliOption, CliOptions, CliProgramSpec, ManPageContent, flag, options};
 
-use crate::cluster_directory::clusters;
+use crate::cluster_directory::apply::OwnedCluster;
+use crate::cluster_directory::clusters::CLUSTER;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum WorkstationOption {
-    Cluster,
-    Json,
-    DryRun,
-    Force,
-    Yes,
-    Name,
-    Until,
-    Certificate,
-    PrivateKey,
-    AutomaticCertificate,
-    Console,
-    Message,
-    Port,
-    To,
-    Key,
-    KnownHosts,
-    NoBrowser,
-    Backup,
-    AllowEmptyVolumes,
-    WithRelease,
-    DataOnly,
-    RestoreSecrets,
-    Archive,
-    Branch,
-}
+pub const JSON: CliOption = flag(&["--json"]).help("Print JSON");
+pub const YES: CliOption = flag(&["-y", "--yes"]).help("Apply the plan without asking");
+pub const DRY_RUN: CliOption = flag(&["--dry-run"]).help("Only print the plan");
+pub const FORCE: CliOption = flag(&["--force"])
+    .help("Apply the directory even if that undoes later changes of the cluster's configuration");
 
-pub type WorkstationArgs = ParsedArgs<WorkstationOption>;
-pub type WorkstationProgram = CliProgramSpec<WorkstationOption>;
-type WorkstationFlag = CliOption<WorkstationOption>;
+options! {
+    pub struct ClusterOption {
+        name: Option<String> = CLUSTER,
+    }
 
-pub const CLUSTER: WorkstationFlag = clusters::option(WorkstationOption::Cluster);
-pub const JSON: WorkstationFlag = CliOption::new(WorkstationOption::Json, &["--json"], "Print JSON");
-pub const DRY_RUN: WorkstationFlag =
-    CliOption::new(WorkstationOption::DryRun, &["--dry-run"], "Only print the plan");
-pub const YES: WorkstationFlag = CliOption::new(
-    WorkstationOption::Yes,
-    &["-y", "--yes"],
-    "Apply the plan without asking",
-);
-pub const FORCE: WorkstationFlag = CliOption::new(
-    WorkstationOption::Force,
-    &["--force"],
-    "Apply the directory even if that undoes later changes of the cluster's configuration",
-);
+    pub struct ListOptions {
+        cluster: ClusterOption,
+        json: bool = JSON,
+    }
 
-pub const APP: PositionalArg = PositionalArg {
-    completion: crate::completion::APPLICATIONS,
-    ..required("APP", "Name of the application")
-};
-
-pub const fn required(name: &'static str, help: &'static str) -> PositionalArg {
-    PositionalArg {
-        name,
-        arity: PositionalArgArity::Required,
-        help,
-        completion: ShellCompletionKind::Nothing,
+    /// The options of a command that deploys the configuration.
+    #[derive(Default)]
+    pub struct ChangeOptions {
+        dry_run: bool = DRY_RUN,
+        force: bool = FORCE,
     }
 }
 
-pub const fn rest(name: &'static str, help: &'static str) -> PositionalArg {
-    PositionalArg {
-        arity: PositionalArgArity::Rest,
-        ..required(name, help)
-    }
-}
-
-pub const fn list_command(about: &'static str) -> CliSubcommandSpec<WorkstationOption> {
-    CliSubcommandSpec {
-        name: "list",
-        about,
-        flags: &[CLUSTER, JSON],
-        positionals: &[],
+impl ClusterOption {
+    pub fn select(&self) -> Result<OwnedCluster, String> {
+        OwnedCluster::select(self.name.as_deref())
     }
 }
 
 /// Returns the definition of a command that deploys the configuration.
-pub const fn configuring_program(name: &'static str, about: &'static str) -> WorkstationProgram {
+pub const fn configuring_program<T: CliOptions>(name: &'static str, about: &'static str) -> CliProgramSpec {
     CliProgramSpec {
         manual: ManPageContent {
             section: 1,
@@ -104,6 +56,6 @@ pub const fn configuring_program(name: &'static str, about: &'static str) -> Wor
             )],
             see_also: &["verwalter(8)"],
         },
-        ..CliProgramSpec::new(name, about)
+        ..CliProgramSpec::of::<T>(name, about)
     }
 }

@@ -1,9 +1,9 @@
 //! `verwalter keys`, which lists, adds and revokes deploy keys.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::path::PathBuf;
 
-use common::cli::{CliOption, CliSubcommandSpec};
+use common::cli::{CliProgramSpec, option, options, positional};
 use common::secrets::openssh;
 use serde_json::json;
 use sys::calendar::UtcDateTime;
@@ -14,68 +14,60 @@ use verwalter_model::distribution::revocation::key_name;
 use verwalter_model::failure::{CommandFailure, CommandResult, run_command};
 
 use super::apply::apply_files;
-use super::flags::{
-    CLUSTER, DRY_RUN, FORCE, WorkstationArgs, WorkstationOption, WorkstationProgram, configuring_program,
-    list_command, required, rest,
-};
-use super::{print_list, select_cluster};
+use super::flags::{ChangeOptions, ClusterOption, ListOptions, configuring_program};
+use super::print_list;
 use crate::cluster_directory::apply::PendingClusterFile;
 use crate::cluster_directory::key_files::{self, KEYS_DIR};
 use crate::deploy::checkout::ConfigCheckout;
 
-pub const TOOL: WorkstationProgram = WorkstationProgram {
+options! {
+    enum Command {
+        /// List the deploy keys (default)
+        "list" => List(ListOptions),
+        /// Allow a key to deploy additional applications
+        "add" => Add(AddOptions),
+        /// Revoke a key on all nodes
+        "remove" => Remove(RemoveOptions),
+    }
+}
+
+options! {
+    struct AddOptions {
+        /// Name of the key in releases and the history (default: the file's name)
+        name: Option<String> = option(&["--name"], "NAME"),
+        /// Date or time at which the key expires, such as 2031-04-05
+        until: Option<String> = option(&["--until"], "DATE"),
+        /// Access to the web UI and the status: none, read or operate
+        console: Option<String> = option(&["--console"], "ACCESS"),
+        cluster: ClusterOption,
+        change: ChangeOptions,
+        /// Public OpenSSH ed25519 key
+        file: PathBuf = positional("FILE"),
+        /// Applications that the key may deploy
+        applications: Vec<String> = positional("APP"),
+    }
+
+    struct RemoveOptions {
+        cluster: ClusterOption,
+        change: ChangeOptions,
+        /// Name of the key
+        name: String = positional("NAME"),
+    }
+}
+
+pub const TOOL: CliProgramSpec = CliProgramSpec {
     examples: &["verwalter keys add colleague.pub shop"],
-    commands: &[
-        list_command("List the deploy keys (default)"),
-        CliSubcommandSpec {
-            name: "add",
-            about: "Allow a key to deploy additional applications",
-            flags: &[
-                CliOption::new(
-                    WorkstationOption::Name,
-                    &["--name"],
-                    "Name of the key in releases and the history (default: the file's name)",
-                )
-                .takes("NAME"),
-                CliOption::new(
-                    WorkstationOption::Until,
-                    &["--until"],
-                    "Date or time at which the key expires, such as 2031-04-05",
-                )
-                .takes("DATE"),
-                CliOption::new(
-                    WorkstationOption::Console,
-                    &["--console"],
-                    "Access to the web UI and the status: none, read or operate",
-                )
-                .takes("ACCESS"),
-                CLUSTER,
-                DRY_RUN,
-                FORCE,
-            ],
-            positionals: &[
-                required("FILE", "Public OpenSSH ed25519 key"),
-                rest("APP", "Applications that the key may deploy"),
-            ],
-        },
-        CliSubcommandSpec {
-            name: "remove",
-            about: "Revoke a key on all nodes",
-            flags: &[CLUSTER, DRY_RUN, FORCE],
-            positionals: &[required("NAME", "Name of the key")],
-        },
-    ],
-    ..configuring_program(
+    ..configuring_program::<Command>(
         "verwalter keys",
         "lists, adds and revokes the keys of colleagues and CI",
     )
 };
 
 pub fn main() -> i32 {
-    run_command(&TOOL, |parsed| match parsed.positional(0) {
-        "add" => add(&parsed),
-        "remove" => remove(&parsed, parsed.positional(1)),
-        _ => list(&parsed),
+    run_command(&TOOL, |command| match command {
+        Command::List(options) => list(options),
+        Command::Add(options) => add(options),
+        Command::Remove(options) => remove(options),
     })
 }
 
@@ -85,8 +77,8 @@ fn has_passed(until: &str) -> Option<bool> {
     Some(time.to_seconds() <= UnixTime::now().as_secs() as i64)
 }
 
-fn list(parsed: &WorkstationArgs) -> CommandResult {
-    let cluster = select_cluster(parsed)?;
+fn list(options: ListOptions) -> CommandResult {
+    let cluster = options.cluster.select()?;
     let keys = key_files::read_all(&cluster.directory)?;
     let listing = listing::from_directory(&cluster.directory.join(KEYS_DIR))?;
     let checkout = ConfigListings::from([(KEYS_DIR.into(), listing)]);
@@ -119,15 +111,15 @@ fn list(parsed: &WorkstationArgs) -> CommandResult {
         .into_iter()
         .filter_map(row);
     print_list(
-        parsed,
+        options.json,
         ["name", "state", "applications", "console", "until"],
         rows.collect(),
     )
 }
 
-fn add(parsed: &WorkstationArgs) -> CommandResult {
-    let (applications, until) = (parsed.positionals_from(2), parsed.last(WorkstationOption::Until));
-    let console = parsed.last(WorkstationOption::Console);
+fn add(options: AddOptions) -> CommandResult {
+    let (applications, until) = (&options.applications, options.until.as_deref());
+    let console = options.console.as_deref();
     if !matches!(console, None | Some("none" | "read" | "operate")) {
         return Err(CommandFailure::usage("--console: expected none, read or operate"));
     }
@@ -141,7 +133,7 @@ fn add(parsed: &WorkstationArgs) -> CommandResult {
             "--until {text}: expected a future date such as 2031-04-05"
         )));
     }
-    let cluster = select_cluster(parsed)?;
+    let cluster = options.cluster.select()?;
     // The sandboxes of a custom scheduler have deploy keys too.
     for name in applications
         .iter()
@@ -149,11 +141,10 @@ fn add(parsed: &WorkstationArgs) -> CommandResult {
     {
         cluster.sandbox(name)?;
     }
-    let source = Path::new(parsed.positional(1));
     let mut file = key_files::grant(
         &cluster.directory,
-        source,
-        parsed.last(WorkstationOption::Name),
+        &options.file,
+        options.name.as_deref(),
         applications,
     )?;
     match console {
@@ -164,11 +155,12 @@ fn add(parsed: &WorkstationArgs) -> CommandResult {
     if let Some(until) = until {
         file.set(&["until"], until)?;
     }
-    apply_files(parsed, &cluster, vec![file])
+    apply_files(&options.change, &cluster, vec![file])
 }
 
-fn remove(parsed: &WorkstationArgs, name: &str) -> CommandResult {
-    let cluster = select_cluster(parsed)?;
+fn remove(options: RemoveOptions) -> CommandResult {
+    let name = options.name.as_str();
+    let cluster = options.cluster.select()?;
     // An invalid file must not keep any key valid.
     let keys = key_files::read_each(&cluster.directory).into_iter();
     let keys = BTreeMap::from_iter(keys.filter_map(|(name, key)| Some((name, key.ok()?))));
@@ -202,5 +194,5 @@ fn remove(parsed: &WorkstationArgs, name: &str) -> CommandResult {
     let files = names
         .iter()
         .map(|name| PendingClusterFile::new(key_files::path(&cluster.directory, name), None));
-    apply_files(parsed, &cluster, files.collect())
+    apply_files(&options.change, &cluster, files.collect())
 }

@@ -1,34 +1,36 @@
 //! `verwalter maintenance`, which switches an application's maintenance page on and off.
 
-use common::cli::CliOption;
+use common::cli::{CliProgramSpec, option, options, positional};
 use verwalter_model::failure::{CommandFailure, run_command};
 
 use super::apply::apply_files;
-use super::flags::{
-    APP, CLUSTER, DRY_RUN, FORCE, WorkstationOption, WorkstationProgram, configuring_program, required,
-};
-use super::select_cluster;
+use super::flags::{APP, ChangeOptions, ClusterOption, configuring_program};
 
 const SETTING: &[&str] = &["application", "maintenance"];
 
-pub const TOOL: WorkstationProgram = WorkstationProgram {
+options! {
+    struct Options {
+        /// Text of the page
+        message: Option<String> = option(&["--message"], "TEXT"),
+        cluster: ClusterOption,
+        change: ChangeOptions,
+        application: String = APP,
+        /// on or off
+        state: String = positional("STATE"),
+    }
+}
+
+pub const TOOL: CliProgramSpec = CliProgramSpec {
     examples: &["verwalter maintenance shop on"],
-    flags: &[
-        CliOption::new(WorkstationOption::Message, &["--message"], "Text of the page").takes("TEXT"),
-        CLUSTER,
-        DRY_RUN,
-        FORCE,
-    ],
-    positionals: &[APP, required("STATE", "on or off")],
-    ..configuring_program(
+    ..configuring_program::<Options>(
         "verwalter maintenance",
         "shows a maintenance page on an application's domains, while its services keep running",
     )
 };
 
 pub fn main() -> i32 {
-    run_command(&TOOL, |parsed| {
-        let page = match (parsed.positional(1), parsed.last(WorkstationOption::Message)) {
+    run_command(&TOOL, |options: Options| {
+        let page = match (&*options.state, options.message) {
             ("on", message) => Some(message.unwrap_or_default()),
             ("off", None) => None,
             _ => {
@@ -37,12 +39,12 @@ pub fn main() -> i32 {
                 ));
             }
         };
-        let cluster = select_cluster(&parsed)?;
-        let mut sandbox = cluster.sandbox(parsed.positional(0))?;
+        let cluster = options.cluster.select()?;
+        let mut sandbox = cluster.sandbox(&options.application)?;
         match page {
             Some(text) => sandbox.set(SETTING, text)?,
             None => sandbox.unset(SETTING)?,
         }
-        apply_files(&parsed, &cluster, vec![sandbox])
+        apply_files(&options.change, &cluster, vec![sandbox])
     })
 }

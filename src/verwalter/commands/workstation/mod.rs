@@ -24,15 +24,10 @@ use common::cli::columns;
 use serde_json::Value;
 use verwalter_model::distribution::messages::ActiveConfiguration;
 use verwalter_model::distribution::sandbox_rules::ApplicationSettingsByName;
-use verwalter_model::failure::{CommandResult, print_text};
+use verwalter_model::failure::{CommandResult, print_json, print_text};
 
-use self::flags::{WorkstationArgs, WorkstationOption};
 use crate::cluster_directory::apply::OwnedCluster;
 use crate::session;
-
-fn select_cluster(parsed: &WorkstationArgs) -> Result<OwnedCluster, String> {
-    OwnedCluster::select(parsed.last(WorkstationOption::Cluster))
-}
 
 fn active_applications(cluster: &OwnedCluster) -> Result<ApplicationSettingsByName, String> {
     Ok(active_configuration(cluster)?.applications)
@@ -53,19 +48,13 @@ fn active_configuration(cluster: &OwnedCluster) -> Result<ActiveConfiguration, S
 }
 
 /// Prints the `fields` of the objects in `rows` as a table, or the whole objects with `--json`.
-fn print_list<const N: usize>(
-    parsed: &WorkstationArgs,
-    fields: [&str; N],
-    rows: Vec<Value>,
-) -> CommandResult {
-    let text = if parsed.has(WorkstationOption::Json) {
-        format!("{:#}\n", Value::from(rows))
-    } else {
-        let mut table = vec![fields.map(str::to_uppercase)];
-        table.extend(rows.iter().map(|row| fields.map(|field| cell(&row[field]))));
-        columns::table(&table)
-    };
-    print_text(&text)
+fn print_list<const N: usize>(is_json: bool, fields: [&str; N], rows: Vec<Value>) -> CommandResult {
+    if is_json {
+        return print_json(&rows);
+    }
+    let mut table = vec![fields.map(str::to_uppercase)];
+    table.extend(rows.iter().map(|row| fields.map(|field| cell(&row[field]))));
+    print_text(&columns::table(&table))
 }
 
 fn cell(value: &Value) -> String {

@@ -2,14 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
+use common::application::command_line::file_option;
 use common::application::process::is_process_name;
 use common::cli::output::{print_line, print_stderr};
-use common::cli::{
-    CliOption, CliProgramSpec, ManPageContent, ParsedArgs, PositionalArg, PositionalArgArity,
-    ShellCompletionKind,
-};
+use common::cli::{CliProgramSpec, ManPageContent, flag, option, options, positional};
 use sys::hostnames;
 use verwalter_model::application::copies;
 use verwalter_model::application::sites::{split_route, validate_route};
@@ -22,59 +20,61 @@ use verwalter_model::distribution::sandbox_rules::{
 use verwalter_model::failure::{CommandFailure, CommandResult, run_command};
 
 use super::copies::{GeneratedLogins, inherit_settings, with_parent_routes};
-use crate::cluster_directory::apply::{ConfigurationChange, OwnedCluster, PendingClusterFile};
+use super::flags::{ClusterOption, DRY_RUN, FORCE, JSON};
+use crate::cluster_directory::apply::{ConfigurationChange, PendingClusterFile};
 use crate::cluster_directory::sandbox::{ReservedHostIds, SandboxAllocation, sandbox_text};
 use crate::cluster_directory::{clusters, key_files};
+use crate::completion::NODES;
 use crate::deploy::{DeployOptions, redeploy};
 use crate::inventory::ClusterInventory;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum NewApplicationOption {
-    Domain,
-    CopyOf,
-    OwnProxy,
-    Data,
-    DeployKey,
-    NoApply,
-    DryRun,
-    Json,
-    Force,
-    Directory,
-    To,
-    Key,
+options! {
+    struct Options {
+        /// Serve this domain over HTTPS; may be repeated. Without =SERVICE, requests go to the only web service
+        domains: Vec<String> = option(&["--domain"], "DOMAIN[=SERVICE]"),
+        /// Create a sealed copy that gets the data and secrets of this application
+        copy_of: Option<String> = option(&["--copy-of"], "APP"),
+        /// Send ports 80 and 443 to the project's own proxy instead of Caddy; certificates are then its job
+        own_proxy: bool = flag(&["--own-proxy"]),
+        /// Node that stores the volumes (default: the one that has them, or else the most free disk space)
+        data: Option<String> = option(&["--data"], "NODE").complete(NODES),
+        /// Public OpenSSH ed25519 key that may deploy this application; may be repeated
+        deploy_keys: Vec<PathBuf> = file_option(&["--deploy-key"]),
+        /// Only write the files
+        no_apply: bool = flag(&["--no-apply"]),
+        dry_run: bool = DRY_RUN,
+        /// Print the plan as JSON, and all other output on stderr
+        json: bool = JSON,
+        force: bool = FORCE,
+        cluster: ClusterOption,
+        /// Name or address of any node (default: the nodes in cluster/nodes.yaml)
+        addresses: Vec<String> = option(&["--to"], "ADDRESS"),
+        /// An owner's private key (default: the one that cluster/nodes.yaml names)
+        key: Option<String> = file_option(&["--key"]),
+        /// Name of the application. For an existing one, the options are added to its settings
+        name: String = positional("APP"),
+    }
 }
 
-pub const TOOL: CliProgramSpec<NewApplicationOption> = CliProgramSpec {
-    examples: &["verwalter new shop --domain shop.example.com", "verwalter new preview --copy-of shop --domain preview.example.com"],
-    flags: &[
-        CliOption::new(NewApplicationOption::Domain, &["--domain"], "Serve this domain over HTTPS; may be repeated. Without =SERVICE, requests go to the only web service").takes("DOMAIN[=SERVICE]"),
-        CliOption::new(NewApplicationOption::CopyOf, &["--copy-of"], "Create a sealed copy that gets the data and secrets of this application").takes("APP"),
-        CliOption::new(NewApplicationOption::OwnProxy, &["--own-proxy"], "Send ports 80 and 443 to the project's own proxy instead of Caddy; certificates are then its job"),
-        CliOption::new(NewApplicationOption::Data, &["--data"], "Node that stores the volumes (default: the one that has them, or else the most free disk space)").takes("NODE"),
-        CliOption::new(NewApplicationOption::DeployKey, &["--deploy-key"], "Public OpenSSH ed25519 key that may deploy this application; may be repeated").takes("FILE"),
-        CliOption::new(NewApplicationOption::NoApply, &["--no-apply"], "Only write the files"),
-        CliOption::new(NewApplicationOption::DryRun, &["--dry-run"], "Only print the plan"),
-        CliOption::new(NewApplicationOption::Json, &["--json"], "Print the plan as JSON, and all other output on stderr"),
-        CliOption::new(NewApplicationOption::Force, &["--force"], "Apply the directory even if that undoes later changes of the cluster's configuration"),
-        clusters::option(NewApplicationOption::Directory),
-        CliOption::new(NewApplicationOption::To, &["--to"], "Name or address of any node (default: the nodes in cluster/nodes.yaml)").takes("ADDRESS"),
-        CliOption::new(NewApplicationOption::Key, &["--key"], "An owner's private key (default: the one that cluster/nodes.yaml names)").takes("FILE"),
+pub const TOOL: CliProgramSpec = CliProgramSpec {
+    examples: &[
+        "verwalter new shop --domain shop.example.com",
+        "verwalter new preview --copy-of shop --domain preview.example.com",
     ],
-    positionals: &[PositionalArg {
-        name: "APP",
-        arity: PositionalArgArity::Required,
-        help: "Name of the application. For an existing one, the options are added to its settings",
-        completion: ShellCompletionKind::Nothing,
-    }],
-    value_completions: &[("FILE", ShellCompletionKind::Files), ("DIR", ShellCompletionKind::Files)],
     manual: ManPageContent {
         section: 1,
         description: &[include_str!("new_manual.txt")],
         lists: &[(
             "EXIT STATUS",
             &[
-                ("0", "The files were written and, without --no-apply, are active on the nodes."),
-                ("1", "The settings conflict with the cluster's, or no node is reachable."),
+                (
+                    "0",
+                    "The files were written and, without --no-apply, are active on the nodes.",
+                ),
+                (
+                    "1",
+                    "The settings conflict with the cluster's, or no node is reachable.",
+                ),
                 ("2", "Invalid usage."),
                 ("10", "The services failed to restart with the changed sandbox."),
                 ("11", "The configuration is not active on all nodes."),
@@ -82,43 +82,40 @@ pub const TOOL: CliProgramSpec<NewApplicationOption> = CliProgramSpec {
         )],
         see_also: &["verwalter(8)"],
     },
-    ..CliProgramSpec::new("verwalter new", "creates an application on the cluster")
+    ..CliProgramSpec::of::<Options>("verwalter new", "creates an application on the cluster")
 };
 
 pub fn main() -> i32 {
-    run_command(&TOOL, |parsed| run(&parsed))
+    run_command(&TOOL, run)
 }
 
-fn run(parsed: &ParsedArgs<NewApplicationOption>) -> CommandResult {
-    let name = parsed.positional(0);
-    let domains =
-        match check_name(name).and_then(|()| parse_domains(&parsed.values(NewApplicationOption::Domain))) {
-            Ok(domains) => domains,
-            Err(reason) => return Err(CommandFailure::usage(reason)),
-        };
+fn run(options: Options) -> CommandResult {
+    let name = options.name.as_str();
+    check_name(name).map_err(CommandFailure::usage)?;
+    let domains = parse_domains(&options.domains).map_err(CommandFailure::usage)?;
     if let Some(domain) = domains.keys().find(|domain| domain.starts_with('*')) {
         return Err(CommandFailure::usage(format!("invalid domain {domain:?}"))
             .with_next_step("add a wildcard afterwards, with `verwalter domains add --certificate`"));
     }
-    let applies = !parsed.has(NewApplicationOption::NoApply);
-    if !applies && (parsed.has(NewApplicationOption::DryRun) || parsed.has(NewApplicationOption::Json)) {
+    let applies = !options.no_apply;
+    if !applies && (options.dry_run || options.json) {
         return Err(CommandFailure::usage(
             "--no-apply makes no plan, so it cannot be used with --dry-run or --json",
         ));
     }
-    let mut cluster = OwnedCluster::select(parsed.last(NewApplicationOption::Directory))?;
-    if let Some(path) = parsed.last(NewApplicationOption::Key) {
+    let mut cluster = options.cluster.select()?;
+    if let Some(path) = &options.key {
         cluster.inventory.set_owner_key(path)?;
     }
-    if parsed.has(NewApplicationOption::To) {
-        let addresses = parsed.values(NewApplicationOption::To);
+    if !options.addresses.is_empty() {
+        let addresses = options.addresses.clone();
         cluster.destinations = cluster.inventory.destinations_of(&addresses).unwrap_or(addresses);
     }
     let (directory, inventory) = (&cluster.directory, &cluster.inventory);
     parse_directory(&directory.join(SANDBOXES_DIR))?;
-    let data = parsed.last(NewApplicationOption::Data);
+    let data = options.data.as_deref();
     let applications = validate_directory(&directory.join(SANDBOXES_DIR))?;
-    let parent = select_parent(parsed, &applications)?;
+    let parent = select_parent(&options, &applications)?;
     let domains = match parent.filter(|_| !applications.contains_key(name)) {
         Some(parent) => with_parent_routes(&domains, &applications[parent]),
         None => domains,
@@ -126,8 +123,8 @@ fn run(parsed: &ParsedArgs<NewApplicationOption>) -> CommandResult {
     let mut host_ids = ReservedHostIds::read(directory)?;
     let reserved_count = host_ids.applications.len();
     let mut files: Vec<PendingClusterFile> = Vec::new();
-    for path in parsed.values(NewApplicationOption::DeployKey) {
-        let file = key_files::grant(directory, Path::new(&path), None, &[name.into()])?;
+    for path in &options.deploy_keys {
+        let file = key_files::grant(directory, path, None, &[name.into()])?;
         if files
             .iter()
             .any(|other| other.path == file.path && other.text != file.text)
@@ -162,20 +159,18 @@ fn run(parsed: &ParsedArgs<NewApplicationOption>) -> CommandResult {
         choose_data_node(&mut sandbox, inventory, name, data, fetch_data_node()?)?;
     }
     let logins = GeneratedLogins::add_to(&mut sandbox, name)?;
-    if parsed.has(NewApplicationOption::OwnProxy) {
+    if options.own_proxy {
         sandbox.set(&["application", "own-proxy"], true)?;
     }
     files.insert(0, sandbox);
     let change = ConfigurationChange {
         files,
         restarted_application: Some(name.into()),
-        is_forced: parsed.has(NewApplicationOption::Force),
+        is_forced: options.force,
         ..ConfigurationChange::default()
     };
-    let active = applies
-        .then(|| change.plan(&cluster, parsed.has(NewApplicationOption::Json)))
-        .transpose()?;
-    if parsed.has(NewApplicationOption::DryRun) {
+    let active = applies.then(|| change.plan(&cluster, options.json)).transpose()?;
+    if options.dry_run {
         return Ok(());
     }
     if host_ids.applications.len() > reserved_count {
@@ -261,10 +256,10 @@ pub fn parse_domains(values: &[String]) -> Result<BTreeMap<String, String>, Stri
 
 /// Returns the parent, if the application is or becomes a copy.
 fn select_parent<'a>(
-    parsed: &'a ParsedArgs<NewApplicationOption>,
+    options: &'a Options,
     applications: &'a ApplicationSettingsByName,
 ) -> Result<Option<&'a str>, String> {
-    let (name, requested) = (parsed.positional(0), parsed.last(NewApplicationOption::CopyOf));
+    let (name, requested) = (options.name.as_str(), options.copy_of.as_deref());
     let current = applications.get(name).map(|settings| settings.copy_of.as_deref());
     if requested.is_some() && current.is_some_and(|current| current != requested) {
         return Err(format!(
@@ -275,7 +270,7 @@ fn select_parent<'a>(
         return Ok(None);
     };
     copies::check_parent(name, parent, applications.get(parent))?;
-    if parsed.has(NewApplicationOption::DeployKey) {
+    if !options.deploy_keys.is_empty() {
         return Err(format!(
             "a copy has no keys of its own; every key that may deploy {parent} may use {name}"
         ));

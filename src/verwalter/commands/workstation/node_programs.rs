@@ -1,51 +1,47 @@
 //! `verwalter alerts` and `read-token`, which run cantal's own commands on a node.
 
-use common::cli::{CliOption, CliSubcommandSpec, ManPageContent};
+use common::cli::{CliProgramSpec, ManPageContent, option, options, positional};
 use verwalter_model::failure::{CommandResult, check_exit_code, run_command};
 use verwalter_node::host::programs::exit_code;
 use verwalter_node::ssh_access::owner_commands;
 
-use super::flags::{CLUSTER, WorkstationOption, WorkstationProgram, list_command, required, rest};
+use super::flags::{ClusterOption, ListOptions};
 use super::session;
 use crate::transport::openssh::spawn_error;
 
-pub const ALERTS: WorkstationProgram = WorkstationProgram {
+options! {
+    enum AlertsCommand {
+        /// List the firing alerts and the silences of all nodes (default)
+        "list" => List(ListOptions),
+        /// Suppress notifications for some time
+        "silence" => Silence(SilenceOptions),
+        /// End a silence early
+        "unsilence" => Unsilence(UnsilenceOptions),
+        /// Send a test alert from every node, and fail unless all are delivered
+        "test" => Test(ClusterOption),
+    }
+}
+
+options! {
+    struct SilenceOptions {
+        /// The reason for the silence
+        comment: Option<String> = option(&["--comment"], "TEXT"),
+        cluster: ClusterOption,
+        /// Length of the silence, such as 2h
+        duration: String = positional("DURATION"),
+        /// Silence only the matching alerts, such as node=beta or rule=disk-full
+        matchers: Vec<String> = positional("NAME=VALUE"),
+    }
+
+    struct UnsilenceOptions {
+        cluster: ClusterOption,
+        /// ID of the silence
+        id: String = positional("ID"),
+    }
+}
+
+pub const ALERTS: CliProgramSpec = CliProgramSpec {
     examples: &["verwalter alerts test"],
-    commands: &[
-        list_command("List the firing alerts and the silences of all nodes (default)"),
-        CliSubcommandSpec {
-            name: "silence",
-            about: "Suppress notifications for some time",
-            flags: &[
-                CliOption::new(
-                    WorkstationOption::Message,
-                    &["--comment"],
-                    "The reason for the silence",
-                )
-                .takes("TEXT"),
-                CLUSTER,
-            ],
-            positionals: &[
-                required("DURATION", "Length of the silence, such as 2h"),
-                rest(
-                    "NAME=VALUE",
-                    "Silence only the matching alerts, such as node=beta or rule=disk-full",
-                ),
-            ],
-        },
-        CliSubcommandSpec {
-            name: "unsilence",
-            about: "End a silence early",
-            flags: &[CLUSTER],
-            positionals: &[required("ID", "ID of the silence")],
-        },
-        CliSubcommandSpec {
-            name: "test",
-            about: "Send a test alert from every node, and fail unless all are delivered",
-            flags: &[CLUSTER],
-            positionals: &[],
-        },
-    ],
     manual: ManPageContent {
         section: 1,
         description: &[],
@@ -60,37 +56,39 @@ pub const ALERTS: WorkstationProgram = WorkstationProgram {
         )],
         see_also: &["cantal(1)"],
     },
-    ..WorkstationProgram::new("verwalter alerts", "lists and silences the alerts of the cluster")
+    ..CliProgramSpec::of::<AlertsCommand>("verwalter alerts", "lists and silences the alerts of the cluster")
 };
 
-pub const READ_TOKEN: WorkstationProgram = WorkstationProgram {
-    flags: &[CLUSTER],
-    ..WorkstationProgram::new(
-        "verwalter read-token",
-        "prints the token with which Prometheus reads the metrics",
-    )
-};
+pub const READ_TOKEN: CliProgramSpec = CliProgramSpec::of::<ClusterOption>(
+    "verwalter read-token",
+    "prints the token with which Prometheus reads the metrics",
+);
 
 pub fn alerts() -> i32 {
-    run_command(&ALERTS, |parsed| {
-        let mut command = match parsed.positional(0) {
-            "list" => vec!["cantal", "alerts", "--cluster"],
-            "test" => vec!["cantal", "test-alert"],
-            verb => vec!["cantal", verb],
-        };
-        let comment = parsed
-            .last(WorkstationOption::Message)
-            .map(|text| format!("--comment={text}"));
-        command.extend(comment.as_deref());
-        command.extend(parsed.has(WorkstationOption::Json).then_some("--json"));
-        command.extend(parsed.positionals_from(1).iter().map(String::as_str));
-        run(parsed.last(WorkstationOption::Cluster), &command)
+    run_command(&ALERTS, |command| match command {
+        AlertsCommand::List(options) => {
+            let mut command = vec!["cantal", "alerts", "--cluster"];
+            command.extend(options.json.then_some("--json"));
+            run(options.cluster.name.as_deref(), &command)
+        }
+        AlertsCommand::Silence(options) => {
+            let comment = options.comment.map(|text| format!("--comment={text}"));
+            let mut command = vec!["cantal", "silence"];
+            let words = comment.iter().chain([&options.duration]).chain(&options.matchers);
+            command.extend(words.map(String::as_str));
+            run(options.cluster.name.as_deref(), &command)
+        }
+        AlertsCommand::Unsilence(options) => run(
+            options.cluster.name.as_deref(),
+            &["cantal", "unsilence", &options.id],
+        ),
+        AlertsCommand::Test(cluster) => run(cluster.name.as_deref(), &["cantal", "test-alert"]),
     })
 }
 
 pub fn read_token() -> i32 {
-    run_command(&READ_TOKEN, |parsed| {
-        run(parsed.last(WorkstationOption::Cluster), &["cantal", "read-token"])
+    run_command(&READ_TOKEN, |cluster: ClusterOption| {
+        run(cluster.name.as_deref(), &["cantal", "read-token"])
     })
 }
 

@@ -72,4 +72,3 @@ fn check_members(servers: &[SetupServer]) -> Result<(), String> {
     }
     Ok(())
 }
-

@@ -90,7 +90,7 @@ pub use packet_filter::ElectionPacketFilter;
 pub use state_machine::{
     ElectionAction, ElectionEvent, ElectionSettings, LeaderElectionStateMachine, PersistedElectionVote,
 };
-pub use status::{ElectionStatus, LeaderReachableClusterShare};
+pub use status::ElectionStatus;
 
 #[cfg(test)]
 mod tests;

@@ -10,7 +10,6 @@ use super::message::{ElectionMessage, ElectionMessageBody};
 use super::role::ElectionRole;
 use super::state_machine::LeaderElectionStateMachine;
 
-
 /// A snapshot of the election state on this node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct ElectionStatus {

@@ -157,13 +157,19 @@ fn find_non_object_path(data: &Map<String, Value>) -> Option<String> {
 }
 
 /// Returns the roles that the schedule assigns to `node`, with their variables for that node.
-pub fn on_node<'a>(data: &'a Map<String, Value>, node: &str) -> impl Iterator<Item = (&'a String, &'a Value)> + use<'a> {
+pub fn on_node<'a>(
+    data: &'a Map<String, Value>,
+    node: &str,
+) -> impl Iterator<Item = (&'a String, &'a Value)> + use<'a> {
     let node = child_object(child_object(Some(data), "nodes"), node);
     child_object(node, "roles").into_iter().flatten()
 }
 
 /// Returns the nodes that have `role`, with the role's variables for each node.
-pub fn placements<'a>(data: &'a Map<String, Value>, role: &str) -> impl Iterator<Item = (&'a String, &'a Value)> {
+pub fn placements<'a>(
+    data: &'a Map<String, Value>,
+    role: &str,
+) -> impl Iterator<Item = (&'a String, &'a Value)> {
     let nodes = child_object(Some(data), "nodes").into_iter().flatten();
     nodes.filter_map(move |(node, assignment)| Some((node, assignment["roles"].get(role)?)))
 }

@@ -7,8 +7,6 @@ use verwalter_model::api::RoleStatus;
 use super::ScheduleApplier;
 use super::queue::RoleRenderQueueRecord;
 
-
-
 /// Returns the status of all roles on this node, sorted by name. Includes roles that are being removed.
 pub fn role_statuses(applier: &ScheduleApplier, now: MonotonicTime) -> Vec<RoleStatus> {
     let clock = ClockReading {

@@ -1,137 +1,52 @@
 //! The command line definition of `verwalter_render`.
 
-use common::cli::{
-    CliOption, CliProgramSpec, ManPageContent, PositionalArg, PositionalArgArity, ShellCompletionKind,
-};
+use std::path::PathBuf;
+
+use common::cli::ShellCompletionKind::{Directories, Files};
+use common::cli::{CliProgramSpec, ManPageContent, flag, option, options, positional};
 
 use super::exit;
+use crate::host::instances::DEFAULT_METRICS_PREFIX;
 
-/// A command line option of `verwalter_render`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum VerwalterRenderFlag {
-    /// The `--vars-file` option.
-    Variables,
-    /// The `--schedule` option.
-    Schedule,
-    /// The `--schedule-file` option.
-    ScheduleFile,
-    /// The `--check-dir` option.
-    Check,
-    /// The `--dry-run` option.
-    DryRun,
-    /// The `--remove` option.
-    Remove,
-    /// The `--unfinished` option.
-    Unfinished,
-    /// The `--report` option.
-    Report,
-    /// The `--time-limit` option.
-    Limit,
-    /// The `--log-dir` option.
-    Logs,
-    /// The `--config-dir` option.
-    Config,
-    /// The `--storage-dir` option.
-    Storage,
-    /// The `--lithos` option.
-    Lithos,
-    /// The `--restore-network` option.
-    RestoreNetwork,
+options! {
+    pub struct RenderOptions {
+        /// Read the variables from this file, or from standard input if FILE is -
+        variables_file: Option<String> = option(&["--vars-file"], "FILE").complete(Files),
+        /// Set the variable full_schedule to this JSON
+        schedule: Option<String> = option(&["--schedule"], "JSON"),
+        /// Read the variable full_schedule from this file
+        schedule_file: Option<String> = option(&["--schedule-file"], "FILE").complete(Files),
+        /// Check the templates in this directory and print the result, without running commands
+        check_dir: Option<PathBuf> = option(&["-C", "--check", "--check-dir"], "DIR").complete(Directories),
+        /// Print the rendered templates and the commands without running anything
+        dry_run: bool = flag(&["--dry-run"]),
+        /// Render the role as removed from this node, with empty lists and objects in the variables
+        remove: bool = flag(&["--remove"]),
+        /// Treat the previous render as unfinished, so that !Condition commands always run
+        unfinished: bool = flag(&["--unfinished"]),
+        /// Print the written files and their digests as JSON
+        report: bool = flag(&["--report"]),
+        /// Timeout for all commands together (default: 180)
+        time_limit: String = option(&["--time-limit"], "SECONDS").default("180"),
+        /// Directory for deployment logs (default: /var/log/verwalter)
+        log_dir: PathBuf = option(&["--log-dir"], "DIR").default("/var/log/verwalter").complete(Directories),
+        /// Configuration directory (default: /etc/verwalter)
+        config_dir: PathBuf = option(&["--config-dir"], "DIR").default("/etc/verwalter")
+            .complete(Directories),
+        /// The daemon's storage directory, for the built-in templates (default: /var/lib/verwalter)
+        storage_dir: PathBuf = option(&["--storage-dir"], "DIR").default("/var/lib/verwalter")
+            .complete(Directories),
+        /// Path of the lithos metric files, without the extension (default: /run/lithos/metrics)
+        lithos_metrics: PathBuf = option(&["--lithos"], "FILE").default(DEFAULT_METRICS_PREFIX)
+            .complete(Files),
+        /// Set up the network of the applications from its saved variables, as needed after a boot
+        restore_network: bool = flag(&["--restore-network"]),
+        /// Variables of the role as a JSON object. Other users on this host can see command-line arguments
+        variables: Option<String> = positional("vars"),
+    }
 }
 
-/// The options and manual page of `verwalter_render`.
-pub const TOOL: CliProgramSpec<VerwalterRenderFlag> = CliProgramSpec {
-    flags: &[
-        CliOption::new(
-            VerwalterRenderFlag::Variables,
-            &["--vars-file"],
-            "Read the variables from this file, or from standard input if FILE is -",
-        )
-        .takes("FILE"),
-        CliOption::new(
-            VerwalterRenderFlag::Schedule,
-            &["--schedule"],
-            "Set the variable full_schedule to this JSON",
-        )
-        .takes("JSON"),
-        CliOption::new(
-            VerwalterRenderFlag::ScheduleFile,
-            &["--schedule-file"],
-            "Read the variable full_schedule from this file",
-        )
-        .takes("FILE"),
-        CliOption::new(
-            VerwalterRenderFlag::Check,
-            &["-C", "--check", "--check-dir"],
-            "Check the templates in this directory and print the result, without running commands",
-        )
-        .takes("DIR"),
-        CliOption::new(
-            VerwalterRenderFlag::DryRun,
-            &["--dry-run"],
-            "Print the rendered templates and the commands without running anything",
-        ),
-        CliOption::new(
-            VerwalterRenderFlag::Remove,
-            &["--remove"],
-            "Render the role as removed from this node, with empty lists and objects in the variables",
-        ),
-        CliOption::new(
-            VerwalterRenderFlag::Unfinished,
-            &["--unfinished"],
-            "Treat the previous render as unfinished, so that !Condition commands always run",
-        ),
-        CliOption::new(
-            VerwalterRenderFlag::Report,
-            &["--report"],
-            "Print the written files and their digests as JSON",
-        ),
-        CliOption::new(
-            VerwalterRenderFlag::Limit,
-            &["--time-limit"],
-            "Timeout for all commands together (default: 180)",
-        )
-        .takes("SECONDS"),
-        CliOption::new(
-            VerwalterRenderFlag::Logs,
-            &["--log-dir"],
-            "Directory for deployment logs (default: /var/log/verwalter)",
-        )
-        .takes("DIR"),
-        CliOption::new(
-            VerwalterRenderFlag::Config,
-            &["--config-dir"],
-            "Configuration directory (default: /etc/verwalter)",
-        )
-        .takes("DIR"),
-        CliOption::new(
-            VerwalterRenderFlag::Storage,
-            &["--storage-dir"],
-            "The daemon's storage directory, for the built-in templates (default: /var/lib/verwalter)",
-        )
-        .takes("DIR"),
-        CliOption::new(
-            VerwalterRenderFlag::Lithos,
-            &["--lithos"],
-            "Path of the lithos metric files, without the extension (default: /run/lithos/metrics)",
-        )
-        .takes("FILE"),
-        CliOption::new(
-            VerwalterRenderFlag::RestoreNetwork,
-            &["--restore-network"],
-            "Set up the network of the applications from its saved variables, as needed after a boot",
-        ),
-    ],
-    positionals: &[PositionalArg {
-        name: "vars",
-        arity: PositionalArgArity::Optional,
-        help: "Variables of the role as a JSON object. Other users on this host can see command-line arguments",
-        completion: ShellCompletionKind::Nothing,
-    }],
-    value_completions: &[
-        ("FILE", ShellCompletionKind::Files),
-        ("DIR", ShellCompletionKind::Directories),
-    ],
+pub const TOOL: CliProgramSpec = CliProgramSpec {
     manual: ManPageContent {
         section: 8,
         description: &[
@@ -151,7 +66,7 @@ pub const TOOL: CliProgramSpec<VerwalterRenderFlag> = CliProgramSpec {
         lists: &[("EXIT STATUS", exit::CODES)],
         see_also: &["verwalter(8)", "lithos_switch(8)"],
     },
-    ..CliProgramSpec::new(
+    ..CliProgramSpec::of::<RenderOptions>(
         "verwalter_render",
         "renders the templates of one role and runs its commands",
     )

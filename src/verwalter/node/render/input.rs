@@ -5,19 +5,17 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use common::cli::ParsedArgs;
 use common::config::document::normalize_relative;
 use serde_json::{Map, Value, json};
 use verwalter_model::application::variables::{NETWORK_ROLE, NETWORK_TEMPLATE};
 
-use super::flags::VerwalterRenderFlag;
+use super::flags::RenderOptions;
 use super::{RoleRenderError, VERSION, exit, render_error};
 use crate::deployment_logs::is_role_name;
 
 /// The maximum size of a variables file, which may include the whole schedule.
 const MAX_INPUT_BYTES: u64 = 256 << 20;
 /// The default timeout for all commands of a role combined.
-const DEFAULT_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// The validated variables and arguments for rendering the templates of one role (application).
 #[derive(Debug)]
@@ -54,9 +52,9 @@ pub struct RoleRenderParams {
 
 impl RoleRenderParams {
     /// Reads the input that the command line specifies. Errors have exit code 3, 4 or 5.
-    pub fn read(parsed: &ParsedArgs<VerwalterRenderFlag>) -> Result<RoleRenderParams, RoleRenderError> {
-        let mut variables = read_variables(parsed)?;
-        let check_dir = parsed.last(VerwalterRenderFlag::Check);
+    pub fn read(options: &RenderOptions) -> Result<RoleRenderParams, RoleRenderError> {
+        let mut variables = read_variables(options)?;
+        let check_dir = options.check_dir.as_deref();
         if check_dir.is_some() {
             for (name, value) in [("deployment_id", "check"), ("verwalter_version", VERSION)] {
                 variables.entry(name).or_insert_with(|| value.into());
@@ -80,49 +78,32 @@ impl RoleRenderParams {
                 format!("the variables are for verwalter {version}, but the renderer is {VERSION}; {hint}"),
             );
         }
-        let config = PathBuf::from(
-            parsed
-                .last(VerwalterRenderFlag::Config)
-                .unwrap_or("/etc/verwalter"),
-        );
-        let is_removal = parsed.has(VerwalterRenderFlag::Remove);
+        let is_removal = options.remove;
         let input = RoleRenderParams {
             deployment_id: string_variable(&variables, "deployment_id")?,
             template_dir: check_dir.map_or_else(
-                || find_template_dir(&config, &variables, is_removal),
+                || find_template_dir(&options.config_dir, &variables, is_removal),
                 |folder| Ok(folder.into()),
             )?,
-            config_dir: config,
-            log_dir: parsed
-                .last(VerwalterRenderFlag::Logs)
-                .unwrap_or("/var/log/verwalter")
-                .into(),
-            storage_dir: parsed
-                .last(VerwalterRenderFlag::Storage)
-                .unwrap_or("/var/lib/verwalter")
-                .into(),
-            lithos_metrics: parsed
-                .last(VerwalterRenderFlag::Lithos)
-                .unwrap_or("/run/lithos/metrics")
-                .into(),
+            config_dir: options.config_dir.clone(),
+            log_dir: options.log_dir.clone(),
+            storage_dir: options.storage_dir.clone(),
+            lithos_metrics: options.lithos_metrics.clone(),
             is_check: check_dir.is_some(),
-            dry_run: check_dir.is_some() || parsed.has(VerwalterRenderFlag::DryRun),
-            timeout: parse_timeout(parsed)?,
+            dry_run: check_dir.is_some() || options.dry_run,
+            timeout: parse_timeout(&options.time_limit)?,
             role,
             is_removal,
-            previous_unfinished: parsed.has(VerwalterRenderFlag::Unfinished),
+            previous_unfinished: options.unfinished,
             variables: finalize_variables(variables, is_removal),
         };
         Ok(input)
     }
 }
 
-fn read_variables(parsed: &ParsedArgs<VerwalterRenderFlag>) -> Result<Map<String, Value>, RoleRenderError> {
-    let text = match (
-        parsed.last(VerwalterRenderFlag::Variables),
-        parsed.positionals.first(),
-    ) {
-        _ if parsed.has(VerwalterRenderFlag::RestoreNetwork) => json!({
+fn read_variables(options: &RenderOptions) -> Result<Map<String, Value>, RoleRenderError> {
+    let text = match (options.variables_file.as_deref(), options.variables.as_ref()) {
+        _ if options.restore_network => json!({
             "role": NETWORK_ROLE,
             "template": NETWORK_TEMPLATE,
             "deployment_id": "restore",
@@ -143,10 +124,7 @@ fn read_variables(parsed: &ParsedArgs<VerwalterRenderFlag>) -> Result<Map<String
         Value::Object(variables) => variables,
         _ => return render_error(exit::INVALID_ARGUMENTS, "the variables must be a JSON object"),
     };
-    let schedule = match (
-        parsed.last(VerwalterRenderFlag::ScheduleFile),
-        parsed.last(VerwalterRenderFlag::Schedule),
-    ) {
+    let schedule = match (options.schedule_file.as_deref(), options.schedule.as_deref()) {
         (Some(file), _) => Some(parse_json(file, &read_input_file(file)?)?),
         (None, Some(text)) => Some(parse_json("schedule", text.as_bytes())?),
         (None, None) => None,
@@ -213,9 +191,8 @@ fn find_template_dir(
     }
 }
 
-fn parse_timeout(parsed: &ParsedArgs<VerwalterRenderFlag>) -> Result<Duration, RoleRenderError> {
-    let text = parsed.last(VerwalterRenderFlag::Limit);
-    match text.map_or(Ok(DEFAULT_TIMEOUT.as_secs()), str::parse) {
+fn parse_timeout(text: &str) -> Result<Duration, RoleRenderError> {
+    match text.parse() {
         Ok(seconds @ 1..=86_400) => Ok(Duration::from_secs(seconds)),
         _ => render_error(
             exit::INVALID_ARGUMENTS,

@@ -94,8 +94,7 @@ fn greet(dirs: &VerwalterDaemonDirs, fingerprint: &str, signer: AuthorizedSigner
         expires_at: UnixTime::now() + SESSION_LIFETIME,
     };
     let targets = RelayTargets::read(dirs)?;
-    if !targets.peers.is_empty()
-        && (status.leader.is_none() || connect_locally(DEFAULT_DEPLOY_PORT).is_err())
+    if !targets.peers.is_empty() && (status.leader.is_none() || connect_locally(DEFAULT_DEPLOY_PORT).is_err())
     {
         std::thread::sleep(DEGRADED_GREETING_DELAY);
     }

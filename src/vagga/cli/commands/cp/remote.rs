@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Stdio};
 use std::{fs, io};
 
+use common::application::command_line::ExecOptions;
 use sys::fs::FileKind;
 use vagga_deploy::verwalter::VerwalterInvocation;
 
@@ -44,12 +45,17 @@ pub fn copy(request: &CopyRequest<'_>, verwalter: &VerwalterInvocation, applicat
 
 impl RemoteService<'_> {
     fn exec(&self, argv: &[&str]) -> io::Result<Command> {
-        let mut command = self.verwalter.app("exec").map_err(io::Error::other)?;
-        command
-            .args([self.application, self.name])
-            .args(argv)
-            .stdin(Stdio::null())
-            .stderr(Stdio::inherit());
+        let options = ExecOptions {
+            overrides: Default::default(),
+            service: self.name.into(),
+            program: argv[0].into(),
+            arguments: argv[1..].iter().map(ToString::to_string).collect(),
+        };
+        let mut command = self
+            .verwalter
+            .app("exec", self.application, options)
+            .map_err(io::Error::other)?;
+        command.stdin(Stdio::null()).stderr(Stdio::inherit());
         Ok(command)
     }
 

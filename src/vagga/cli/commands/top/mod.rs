@@ -8,7 +8,7 @@ use common::application::activity::{ApplicationActivity, InstanceActivity, table
 use common::cli::refresh::print_or_refresh;
 
 use self::processes::ContainerSample;
-use super::application::{JSON, SERVICES, forward};
+use super::application::JSON;
 use super::{
     BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
     VaggaGlobalOptions, VaggaProject, flag, ps,
@@ -18,12 +18,6 @@ use super::{
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
 
 const NO_STREAM: VaggaCliOptionSpec = flag(&["--no-stream"], "Print once, even on a terminal");
-const SINCE: VaggaCliOptionSpec = flag(
-    &["--since"],
-    "List the failing, slowest and busiest pages since this time, such as 2h, 30d or 2026-12-24",
-)
-.takes("TIME")
-.once();
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "top",
@@ -37,30 +31,11 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
 .uncommon()
 .overridable();
 
-pub const REMOTE: BuiltinCommand = BuiltinCommand {
-    about: "Show an application's requests and pages, and the CPU usage, memory, OOM kills and waits of its instances",
-    handler: BuiltinCommandHandler::Standalone(|globals, parsed| forward(&REMOTE, globals, parsed)),
-    examples: &[
-        "vagga top --on shop",
-        "vagga top --on shop --since 30d",
-        "vagga top --on shop --json worker",
-    ],
-    flags: &[JSON, NO_STREAM, SINCE],
-    positionals: &[SERVICES],
-    ..COMMAND
-};
-
 pub const STATS: BuiltinCommand = BuiltinCommand {
     name: "stats",
     about: "Alias of top",
     examples: &["vagga stats --no-stream"],
     ..COMMAND
-};
-
-pub const REMOTE_STATS: BuiltinCommand = BuiltinCommand {
-    name: STATS.name,
-    examples: &["vagga stats --on shop --no-stream"],
-    ..REMOTE
 };
 
 fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {

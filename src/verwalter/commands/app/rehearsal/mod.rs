@@ -32,18 +32,14 @@ pub fn deploy(
     parent: &str,
     options: &DeployOptions,
     keeps_data: bool,
-    exceptions: &[String],
-    has_own_values: bool,
 ) -> CommandResult {
+    let exceptions = &options.release.rehearsal_exceptions;
     if options.wait.is_zero() {
         return Err(CommandFailure::usage(
             "--wait 0 cannot be used with a copy, whose verdict needs the running release",
         ));
     }
-    let production = DataClient::connect(ApplicationTarget {
-        application: parent.into(),
-        ..target.clone()
-    })?;
+    let production = DataClient::connect(target.for_application(parent))?;
     let client = DataClient::connect(target)?;
     let node = client.data_node()?;
     phases::start_clock();
@@ -81,7 +77,7 @@ pub fn deploy(
         application: &options.application,
         parent,
         exceptions,
-        has_own_values,
+        has_own_values: options.release.has_copy_values,
         has_domain: !production.view.overview.domains.is_empty(),
         is_deployed: result.is_ok(),
     };

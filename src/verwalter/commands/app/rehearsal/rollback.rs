@@ -44,7 +44,6 @@ pub fn rehearse(
 fn roll_back(options: &DeployOptions, version: &str, wait: Duration) -> Result<Option<String>, String> {
     let quiet = DeployOptions {
         application: options.application.clone(),
-        addresses: options.addresses.clone(),
         connection: options.connection.clone(),
         key: options.key.clone(),
         wait,

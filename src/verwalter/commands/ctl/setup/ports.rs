@@ -89,7 +89,9 @@ impl NodePairCheck {
             "/v1/port_check",
             &Value::Null,
         );
-        let report = response.map_err(|e| e.to_string()).and_then(decode::<PortProbeReport>);
+        let report = response
+            .map_err(|e| e.to_string())
+            .and_then(decode::<PortProbeReport>);
         // The other node has just emptied its capture buffer, so the probes fit even if it is busy. A node that
         // does not support the check gets none, because it would log them as packets with a wrong key.
         if report.is_ok() {
@@ -164,7 +166,8 @@ fn local_host(peer: IpAddr) -> Option<PortCheckHost> {
 fn fetch_peers(key: Option<&ClusterSecretKey>, agent: IpAddr) -> Result<Vec<AgentPeer>, String> {
     let mut client = DaemonApiClient::new(key.cloned(), REQUEST_TIMEOUT)?;
     let list = AgentPeerList::fetch(&mut client, SocketAddr::new(agent, CANTAL_PORT));
-    let list = list.map_err(|e| format!("cannot get the node list from cantal: {e}; check that it is running"))?;
+    let list =
+        list.map_err(|e| format!("cannot get the node list from cantal: {e}; check that it is running"))?;
     Ok(list.peers)
 }
 

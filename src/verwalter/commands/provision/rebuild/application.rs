@@ -153,7 +153,6 @@ impl ClusterRebuild<'_> {
         }
         let options = DeployOptions {
             application: name.into(),
-            addresses: connection.addresses(),
             connection: connection.clone(),
             key: self.cluster.inventory.owner_key_path()?,
             wait: ROLLOUT_TIMEOUT,

@@ -1,6 +1,5 @@
 //! The steps of `verwalter setup` that enable backups and keep their files current.
 
-use common::cli::ParsedArgs;
 use common::cli::output::{print_line, print_stderr};
 use common::escape::shell_quote;
 use common::secrets::openssh;
@@ -11,7 +10,7 @@ use verwalter_node::backups::settings::{PASSWORD_FILE, SETTINGS_FILE, STORAGE_DI
 use verwalter_node::cluster_backup::node_files::{ClusterBackupSetup, SETUP_FILE};
 use verwalter_node::cluster_backup::storage::StorageRequest;
 
-use super::{ClusterSetup, ClusterSetupOption};
+use super::{ClusterSetup, SetupOptions};
 use crate::provision::off_site::OffSiteAccess;
 use crate::provision::server::SetupServer;
 use crate::provision::{backup_nodes, members, rebuild};
@@ -33,18 +32,15 @@ pub struct BackupChange {
 }
 
 impl BackupChange {
-    pub fn parse(parsed: &ParsedArgs<ClusterSetupOption>) -> Result<BackupChange, String> {
-        let should_enable = match parsed.last(ClusterSetupOption::Backups) {
+    pub(super) fn parse(options: &SetupOptions) -> Result<BackupChange, String> {
+        let should_enable = match options.backups.as_deref() {
             Some("on") => Some(true),
             Some("off") => Some(false),
             Some(other) => return Err(format!("--backups {other}: expected on or off")),
             None => None,
         };
         let access = |option, url| OffSiteAccess::parse(url).map_err(|reason| format!("{option}: {reason}"));
-        let mut storage = match (
-            parsed.last(ClusterSetupOption::BackupTo),
-            parsed.last(ClusterSetupOption::RestoreFrom),
-        ) {
+        let mut storage = match (options.backup_to.as_deref(), options.restore_from.as_deref()) {
             (None, None) => StorageChange::Keep,
             (Some("none"), None) => StorageChange::Remove,
             (Some(url), None) => StorageChange::WriteTo(access("--backup-to", url)?),
@@ -55,7 +51,7 @@ impl BackupChange {
                 );
             }
         };
-        if let Some(region) = parsed.last(ClusterSetupOption::BackupRegion) {
+        if let Some(region) = options.backup_region.as_deref() {
             let (StorageChange::WriteTo(access) | StorageChange::RestoreFrom(access)) = &mut storage else {
                 return Err("--backup-region needs --backup-to URL or --restore-from URL".into());
             };
@@ -70,7 +66,7 @@ impl BackupChange {
         Ok(BackupChange {
             should_enable: should_enable.or(has_storage.then_some(true)),
             storage,
-            should_unseal: parsed.has(ClusterSetupOption::Unseal),
+            should_unseal: options.unseal,
             current: ClusterBackupSetup::default(),
         })
     }

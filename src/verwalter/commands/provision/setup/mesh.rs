@@ -4,11 +4,10 @@ use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
 
 use cluster::subnet::IpSubnet;
-use common::cli::ParsedArgs;
 use common::cli::output::{print_line, print_stderr};
 use verwalter_node::mesh::{DEFAULT_STORAGE_DIR, MemberList, MeshStage, SignedMemberList, wireguard};
 
-use super::{ClusterSetup, ClusterSetupOption};
+use super::{ClusterSetup, SetupOptions};
 use crate::provision::members::{self, ConfiguredEndpoints};
 use crate::provision::migration::{TransportMigration, has_listeners};
 use crate::provision::rotate_key;
@@ -32,8 +31,8 @@ pub struct TransportOptions {
 }
 
 impl TransportOptions {
-    pub fn parse(parsed: &ParsedArgs<ClusterSetupOption>) -> Result<TransportOptions, String> {
-        let transport = match parsed.last(ClusterSetupOption::Transport) {
+    pub(super) fn parse(options: &SetupOptions) -> Result<TransportOptions, String> {
+        let transport = match options.transport.as_deref() {
             Some("encrypted") => Some(ClusterTransport::Encrypted),
             Some("open") => Some(ClusterTransport::Open),
             Some(other) => return Err(format!("--transport {other}: expected encrypted or open")),
@@ -45,18 +44,15 @@ impl TransportOptions {
                 format!("--listen-also {text}: expected an IPv4 subnet such as 10.1.0.0/16, or none")
             })
         };
-        let listen_also = match &parsed.values(ClusterSetupOption::ListenAlso)[..] {
+        let listen_also = match &options.listen_also[..] {
             [] => None,
             [only] if only == "none" => Some(Vec::new()),
             values => Some(values.iter().map(parse_clients).collect::<Result<_, _>>()?),
         };
-        let endpoints = parsed
-            .values(ClusterSetupOption::Endpoint)
-            .into_iter()
-            .map(|text| {
-                parse_endpoint(&text)
-                    .ok_or_else(|| format!("--endpoint {text}: expected NODE=IP, NODE=IP:PORT or NODE=auto"))
-            });
+        let endpoints = options.endpoints.iter().map(|text| {
+            parse_endpoint(text)
+                .ok_or_else(|| format!("--endpoint {text}: expected NODE=IP, NODE=IP:PORT or NODE=auto"))
+        });
         let parse_mtu = |text: &str| {
             let (min, max) = (MTU_RANGE.start(), MTU_RANGE.end());
             let mtu = text.parse().ok().filter(|mtu| MTU_RANGE.contains(mtu));
@@ -64,7 +60,7 @@ impl TransportOptions {
         };
         Ok(TransportOptions {
             transport,
-            mtu: parsed.last(ClusterSetupOption::Mtu).map(parse_mtu).transpose()?,
+            mtu: options.mtu.as_deref().map(parse_mtu).transpose()?,
             endpoints: endpoints.collect::<Result<_, _>>()?,
             listen_also,
         })

@@ -51,7 +51,6 @@ impl Default for RenderQueueLimits {
 /// A render that takes longer than this no longer counts against the concurrency limit.
 const SLOW_RENDER_THRESHOLD: Duration = Duration::from_secs(60);
 
-
 /// The state that the render queue tracks for one role (application).
 #[derive(Debug, Clone, Default)]
 pub struct RoleRenderQueueRecord {

@@ -172,7 +172,10 @@ pub fn may_read_full_schedule(
 /// Redacts the status for clients with only the read token. Failures stay visible, but their messages are replaced.
 pub fn redact_status(status: &mut NodeStatus) {
     let subjects = SENSITIVE_ERRORS.map(FailingDaemonComponent::name);
-    let errors = status.errors.iter_mut().filter(|(subject, _)| subjects.contains(&subject.as_str()));
+    let errors = status
+        .errors
+        .iter_mut()
+        .filter(|(subject, _)| subjects.contains(&subject.as_str()));
     let role_errors = status.own_roles.iter_mut().filter_map(|role| role.error.as_mut());
     for text in errors.map(|(_, text)| text).chain(role_errors) {
         *text = REDACTED_MESSAGE.into();

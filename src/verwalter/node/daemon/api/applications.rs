@@ -10,12 +10,12 @@ use cluster::ClockReading;
 use cluster::status_errors::APPLICATION_SUBJECT_PREFIX;
 use common::application::process::PROCESSES_VARIABLE;
 use serde_json::{Map, Value, json};
-use verwalter_model::schedule::roles;
 use verwalter_model::application::health::ApplicationState;
 use verwalter_model::application::status::{ApplicationStatus, has_application_state};
 use verwalter_model::application::summary::{ApplicationSummary, describe_failing_service};
 use verwalter_model::distribution::release::Release;
 use verwalter_model::instances::{ClusterProblem, InstancesByRole};
+use verwalter_model::schedule::roles;
 use verwalter_model::schedule::rollout::RoleRolloutProgress;
 
 use crate::backups::state::BackupState;

@@ -170,7 +170,11 @@ mod tests {
 
     #[test]
     fn peers_with_errors_are_sorted_by_name() {
-        let peer = |name: &str, errors| ClusterNode { name: name.into(), errors, ..ClusterNode::default() };
+        let peer = |name: &str, errors| ClusterNode {
+            name: name.into(),
+            errors,
+            ..ClusterNode::default()
+        };
         let found = peers_with_errors(vec![peer("c", 1), peer("b", 0), peer("a", 2)]);
         assert_eq!(Vec::from_iter(found.iter().map(|peer| &peer.name)), ["a", "c"]);
     }

@@ -16,9 +16,7 @@ use verwalter_model::instances::roles::{PartiallyAppliedSchedule, RoleApplyProgr
 use verwalter_model::schedule::{ClusterSchedule, ScheduleIdentityStamp, roles};
 
 use super::query_module::{WasmQueryAssignedRoles, WasmQueryModule, WasmQueryResult};
-use crate::apply::{
-    RendererLaunchMethod, RoleTemplateVariables, ScheduleApplier, ScheduleApplierSettings,
-};
+use crate::apply::{RendererLaunchMethod, RoleTemplateVariables, ScheduleApplier, ScheduleApplierSettings};
 use crate::daemon::flags::VerwalterDaemonOptions;
 use crate::schedule_store::{backup, disk};
 

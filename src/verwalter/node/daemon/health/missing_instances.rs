@@ -1,9 +1,9 @@
 //! Compares the instances that the schedule assigns to this node with those that lithos reports.
 
 use serde_json::{Map, Value};
-use verwalter_model::schedule::roles::on_node;
 use verwalter_model::instances::InstancesByRole;
 use verwalter_model::instances::state::ReportedInstancePhase;
+use verwalter_model::schedule::roles::on_node;
 
 /// Returns the roles (applications) for which the schedule assigns instances to `node`, but for which lithos
 /// reports none.

@@ -31,7 +31,6 @@ pub struct NodeIsolationProbe {
     diagnosis: Option<(String, MonotonicTime)>,
 }
 
-
 impl NodeIsolationProbe {
     /// Returns the next `/v1/status` request that diagnoses why this node is isolated, with the address of
     /// the peer to send it to. Returns `None` if no request is due.

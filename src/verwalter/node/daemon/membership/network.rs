@@ -15,9 +15,10 @@ use sys::random;
 use sys::time::{MonotonicTime, UnixTime};
 use verwalter_decisions::election::{
     ElectionEvent, ElectionPacketCodec, ElectionPacketFilter, ElectionSettings, ElectionStatus,
-    LeaderElectionStateMachine, LeaderReachableClusterShare, PersistedElectionVote,
+    LeaderElectionStateMachine, PersistedElectionVote,
 };
 use verwalter_decisions::schedule_exchange::{self, ScheduleReplicationStateMachine};
+use verwalter_model::api::LeaderReachableClusterShare;
 use verwalter_model::facts::NodeZoneAndCapacity;
 use verwalter_model::instances::{ClusterProblem, ClusterProblemKind};
 use verwalter_model::schedule::exclusion::read_exclusion_time;

@@ -15,8 +15,6 @@ use serde::Deserialize as _;
 use serde_derive::Deserialize;
 use serde_json::{Map, Value};
 use sys::fs::space;
-use verwalter_model::schedule::roles::placements;
-use verwalter_model::schedule::ScheduleEnvelope;
 use verwalter_model::application::output_log;
 use verwalter_model::application::status::ApplicationStatus;
 use verwalter_model::application::variables::ApplicationRoleVariables;
@@ -27,6 +25,8 @@ use verwalter_model::distribution::application_report::{
 use verwalter_model::distribution::manifest::SignedReleaseManifest;
 use verwalter_model::distribution::release::{Release, ReleaseKind};
 use verwalter_model::distribution::sandbox::SandboxImageSettings;
+use verwalter_model::schedule::ScheduleEnvelope;
+use verwalter_model::schedule::roles::placements;
 use verwalter_model::schedule::rollout::RoleRolloutProgress;
 use verwalter_model::secrets_key;
 

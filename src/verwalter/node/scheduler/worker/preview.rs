@@ -3,9 +3,10 @@
 //! The scheduler worker process compares the two schedules, and the daemon only forwards the result. The
 //! comparison therefore cannot delay the daemon's event loop.
 
-use serde_derive::{Deserialize, Serialize};
+use serde_derive::Deserialize;
 use serde_json::{Map, Value};
-use verwalter_model::schedule::diff::{ScheduledRoleChange, diff_schedules};
+use verwalter_model::api::ActionPreview;
+use verwalter_model::schedule::diff::diff_schedules;
 
 use super::outcome::SchedulerResultAndOutput;
 
@@ -16,18 +17,6 @@ struct ActionPreviewParams {
     parents: Vec<Map<String, Value>>,
 }
 
-#[derive(Serialize)]
-struct ActionPreviewResult<'a> {
-    /// The changes, sorted by node and role.
-    changes: Vec<ScheduledRoleChange>,
-    /// The scheduler's own descriptions of its changes, taken from the `changes` field of the new schedule.
-    notes: Vec<&'a Value>,
-    /// The scheduler's response to the action, if any.
-    answer: Option<&'a Value>,
-    /// The output that the scheduler printed.
-    log: &'a str,
-}
-
 /// Returns the differences between the active schedule in `state` and the new schedule, as JSON. If the run
 /// failed, returns the scheduler's error.
 pub fn build_preview(state: &str, outcome: SchedulerResultAndOutput) -> Result<String, String> {
@@ -35,11 +24,11 @@ pub fn build_preview(state: &str, outcome: SchedulerResultAndOutput) -> Result<S
     let state: ActionPreviewParams = serde_json::from_str(state).map_err(|e| e.to_string())?;
     let before = state.parents.into_iter().next().unwrap_or_default();
     let notes = after.get("changes").and_then(Value::as_array);
-    let preview = ActionPreviewResult {
+    let preview = ActionPreview {
         changes: diff_schedules(&before, &after),
-        notes: notes.into_iter().flatten().collect(),
-        answer: outcome.responses.values().next(),
-        log: &outcome.log,
+        notes: notes.cloned().unwrap_or_default(),
+        answer: outcome.responses.into_values().next(),
+        log: outcome.log,
     };
     serde_json::to_string(&preview).map_err(|e| e.to_string())
 }
