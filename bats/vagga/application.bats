@@ -11,9 +11,9 @@ load application
     passes "ps|$CLUSTER|--json|shop" _ps --json
     passes "logs|$CLUSTER|--follow|--tail|5|shop|web" _logs -f web -n 5
     passes "logs|$CLUSTER|--since|10m|shop" _logs --since 10m
-    passes "run|$CLUSTER|shop|run--app|sh|-c|a b" _run app sh -c 'a b'
+    passes "run|$CLUSTER|--|shop|run--app|sh|-c|a b" _run app sh -c 'a b'
     passes "run|$CLUSTER|shop|run-app|sh" _run --entrypoint '' app sh
-    passes "run|$CLUSTER|shop|manage|--help|--|-x" m --help -- -x
+    passes "run|$CLUSTER|--|shop|manage|--help|--|-x" m --help -- -x
     passes "restart|$CLUSTER|shop|web" _restart web
     passes "releases|$CLUSTER|shop" _releases
     passes "rollback|$CLUSTER|--wait|1m|shop|v3" _rollback v3 --wait 1m

@@ -1,8 +1,6 @@
 //! Implements `vagga secret --on APP`, which encrypts a value and stores it in the deploy file.
 
-use std::io::Write;
 use std::path::Path;
-use std::process::Stdio;
 
 use common::application::command_line::EncryptOptions;
 use common::cli::ToArgs;

@@ -554,3 +554,20 @@ fn backups_text(application: &str, catalog: &BackupCatalog) -> String {
     }));
     table(&rows)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn vagga_can_read_the_listing() {
+        let listing = BackupListing {
+            latest: None,
+            backups: vec![VolumeBackup::default()],
+            errors: Default::default(),
+            at: None,
+        };
+        let read: BackupListing = serde_json::from_value(serde_json::json!(listing)).unwrap();
+        assert_eq!(read.backups.len(), 1);
+    }
+}

@@ -2,7 +2,7 @@
 
 use std::io::IsTerminal;
 
-use common::cli::output::{print_line, print_stderr};
+use common::cli::output::print_line;
 use verwalter_model::application::data::{DataRelease, ReleaseChoice};
 use verwalter_model::distribution::application_report::ApplicationReport;
 use verwalter_model::distribution::version::protects_replaced_secrets;
@@ -132,18 +132,10 @@ pub fn choose(
 }
 
 fn ask(version: &str, current: &str) -> Result<bool, String> {
-    print_stderr(&format!(
-        "The data belongs to release {version}, not to {current}.\nAlso return to release {version}? [Y/n] "
-    ));
-    let mut answer = String::new();
-    match (
-        std::io::stdin().read_line(&mut answer),
-        &*answer.trim().to_lowercase(),
-    ) {
-        (Ok(1..), "" | "y" | "yes") => Ok(true),
-        (Ok(_), "n" | "no") => Ok(false),
-        _ => Err("nothing was changed; answer y or n".into()),
-    }
+    let question = format!(
+        "The data belongs to release {version}, not to {current}.\nAlso return to release {version}?"
+    );
+    crate::prompt::ask(&question, true)
 }
 
 #[cfg(test)]

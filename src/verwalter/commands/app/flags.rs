@@ -104,3 +104,34 @@ pub const TOOL: CliProgramSpec = CliProgramSpec {
     },
     ..CliProgramSpec::of::<AppCommand>("verwalter app", "manages a deployed application")
 };
+
+#[cfg(test)]
+mod tests {
+    use common::cli::ToArgs;
+
+    use super::*;
+
+    fn parse(words: &[String]) -> AppCommand {
+        TOOL.parse(words.iter().map(Into::into).collect()).unwrap()
+    }
+
+    #[test]
+    fn the_arguments_that_vagga_writes_arrive_unchanged() {
+        for line in [
+            "run --to a --key k --user root -- shop manage --help -- -x --user",
+            "restore --from live --at 10m --volume db --yes shop 51b7",
+            "logs --follow --tail 5 shop web",
+        ] {
+            let words = Vec::from_iter(line.split(' ').map(String::from));
+            let written = match parse(&words) {
+                AppCommand::Run(command) => command.to_args(),
+                AppCommand::Restore(command) => command.to_args(),
+                AppCommand::Logs(command) => command.to_args(),
+                other => panic!("{other:?}"),
+            };
+            assert_eq!(written, words[1..]);
+        }
+        let confirmed = parse(&["restore", "-y", "shop"].map(String::from));
+        assert!(matches!(confirmed, AppCommand::Restore(command) if command.options.yes));
+    }
+}

@@ -79,7 +79,7 @@ pub fn run(command: CtlCommand) -> CommandResult {
 }
 
 /// Prints either `value` as JSON, or its human-readable `text`.
-fn print_value(is_json: bool, value: &impl serde::Serialize, text: &str) -> CommandResult {
+pub fn print_value(is_json: bool, value: &impl serde::Serialize, text: &str) -> CommandResult {
     if is_json {
         print_json(value)
     } else {
@@ -88,7 +88,7 @@ fn print_value(is_json: bool, value: &impl serde::Serialize, text: &str) -> Comm
 }
 
 /// Fails with the exit code for problems or differences that the output already describes.
-fn check_no_problems(is_clean: bool) -> CommandResult {
+pub fn check_no_problems(is_clean: bool) -> CommandResult {
     if is_clean {
         Ok(())
     } else {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use cluster::api_client::{DaemonApiClient, parse_json_response};
+use cluster::api_client::DaemonApiClient;
 use common::cli::output::{print_colored, print_stderr};
 use common::secrets::Ed25519PrivateKey;
 use verwalter_model::application::output_log::JobOutputPage;

@@ -17,6 +17,7 @@ use verwalter_model::failure::CommandResult;
 use crate::deploy::payload::{sign_manifest, signing_time_secs};
 use crate::deploy::upload::{ReleaseUploadError, ReleaseUploader};
 use crate::deploy::{DeployOptions, DeploySource, read_key};
+use crate::prompt;
 
 /// Performs `action`, and follows the rollout.
 pub fn run(options: &DeployOptions, action: RedeployAction) -> CommandResult {
@@ -139,16 +140,7 @@ fn preview_rollback(
 }
 
 pub fn ask_for_earlier_secrets(reason: &str) -> Result<bool, String> {
-    print_stderr(&format!("{reason}Also return to the earlier value? [y/N] "));
-    let mut answer = String::new();
-    match (
-        std::io::stdin().read_line(&mut answer),
-        &*answer.trim().to_lowercase(),
-    ) {
-        (Ok(_), "y" | "yes") => Ok(true),
-        (Ok(1..), "" | "n" | "no") => Ok(false),
-        _ => Err("nothing was changed; answer y or n".into()),
-    }
+    prompt::ask(&format!("{reason}Also return to the earlier value?"), false)
 }
 
 fn send_request(

@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use common::cli::output::{print, print_stderr, stdout_error};
+use common::cli::output::print_stderr;
 use common::cli::{CliProgramSpec, flag, options, positional};
 use common::config::keys::HasConfigSchema;
 use common::lithos_config::master::LithosDirectories;
@@ -17,7 +17,7 @@ use verwalter_model::api::{ClusterNode, DaemonResource};
 use verwalter_model::application::status::ApplicationStatus;
 use verwalter_model::distribution::accept::{DeployAcceptanceConfig, parse_owner_key};
 use verwalter_model::distribution::sandbox_rules;
-use verwalter_model::failure::{CommandFailure, CommandResult, run_command};
+use verwalter_model::failure::{CommandFailure, CommandResult, print_text, run_command};
 use verwalter_model::remote::{DEFAULT_PORT, LOCAL_DAEMON, decode_response};
 use verwalter_model::schedule::exclusion::EXCLUSION_FILE;
 use verwalter_node::host::daemon_dirs::ACCEPT_FILE;
@@ -32,8 +32,8 @@ use verwalter_node::mesh::{
 use verwalter_node::network::topology::SavedNetworkState;
 use verwalter_node::schedule_store::disk;
 
-use crate::ctl::flags::EXIT_PROBLEMS_FOUND;
 use crate::ctl::setup::ports::AgentPeerList;
+use crate::ctl::{check_no_problems, print_value};
 
 const FETCH_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -87,7 +87,7 @@ fn run(options: Options) -> CommandResult {
         ["links", ..] => {
             return print_links(&mesh()?, &options.action[1..], storage, options.json);
         }
-        ["state"] => print(&format!("{}\n", json!(state(storage)?))).map_err(stdout_error)?,
+        ["state"] => print_text(&format!("{}\n", json!(state(storage)?)))?,
         // Only root can write the file, so the signer needs no check. A new node has no owners yet.
         ["install"] => {
             let signed: SignedMemberList = serde_json::from_reader(std::io::stdin())
@@ -182,17 +182,8 @@ fn print_links(mesh: &LocalMesh, names: &[String], storage: &Path, is_json: bool
             .iter()
             .filter_map(|link| Some(link.problem(&mesh.own.name)? + "\n")),
     );
-    print(&if is_json {
-        format!("{:#}\n", json!(links))
-    } else {
-        text + &problems.concat()
-    })
-    .map_err(stdout_error)?;
-    if problems.is_empty() {
-        Ok(())
-    } else {
-        Err(CommandFailure::reported(EXIT_PROBLEMS_FOUND))
-    }
+    print_value(is_json, &links, &(text + &problems.concat()))?;
+    check_no_problems(problems.is_empty())
 }
 
 fn reconnect(mesh: &LocalMesh, storage: &Path) -> Result<(), String> {

@@ -7,7 +7,6 @@ use common::cli::output::print_stderr;
 use common::escape::shell_quote;
 use common::secrets::{Ed25519PrivateKey, openssh};
 use rustc_serialize::hex::ToHex;
-use serde_json::Value;
 use sha2::{Digest, Sha256};
 use verwalter_model::api::NodeStatus;
 use verwalter_model::distribution::version;

@@ -37,7 +37,6 @@ use common::daemon::usage::CpuMemoryIoMonitor;
 use sys::monotonic;
 use sys::poller::{EpollInterest, EpollPoller};
 use sys::time::{MonotonicTime, UnixTime};
-use verwalter_model::failure::{CommandFailure, check_exit_code, run_command};
 
 use self::api::graphql;
 use self::deployment::active_schedule::ActiveScheduleManager;
@@ -133,10 +132,10 @@ pub fn main() -> i32 {
 }
 
 fn run_daemon() -> i32 {
-    run_command(&TOOL, |parsed| {
+    TOOL.run(|parsed| {
         stderr_log::init();
         if let Some(file) = parsed.values(VerwalterDaemonFlag::TryScheduler).last() {
-            return check_exit_code(standalone::main(&flags::config(&parsed), file.as_ref()));
+            return Ok(standalone::main(&flags::config(&parsed), file.as_ref()));
         }
         let started = VerwalterDaemonOptions::new(&parsed).and_then(|options| {
             if let Some(reason) = mesh::clones::refusal(&options.storage) {
@@ -146,9 +145,12 @@ fn run_daemon() -> i32 {
             VerwalterDaemon::start(options)
         });
         match started {
-            Ok(mut daemon) => Ok(daemon.run()?),
-            Err((code, e)) if code == TOOL.usage_exit => Err(CommandFailure::usage(e)),
-            Err((code, e)) => Err(CommandFailure::outcome(code, format!("verwalter: {e}"))),
+            Ok(mut daemon) => daemon.run().map(|()| 0),
+            Err((code, e)) if code == TOOL.usage_exit => Ok(TOOL.usage_error(&e)),
+            Err((code, e)) => {
+                common::report!("verwalter: {e}");
+                Ok(code)
+            }
         }
     })
 }

@@ -15,7 +15,6 @@ use crate::deployment_logs::is_role_name;
 
 /// The maximum size of a variables file, which may include the whole schedule.
 const MAX_INPUT_BYTES: u64 = 256 << 20;
-/// The default timeout for all commands of a role combined.
 
 /// The validated variables and arguments for rendering the templates of one role (application).
 #[derive(Debug)]

@@ -10,7 +10,7 @@ use serde_derive::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use verwalter_model::api::DaemonResource;
 use verwalter_model::distribution::DISTRIBUTION_PORT_OFFSET;
-use verwalter_model::failure::{CommandFailure, CommandResult};
+use verwalter_model::failure::CommandResult;
 use verwalter_model::remote::{DEFAULT_PORT, decode, source_address};
 use verwalter_node::mesh::daemon_options::CANTAL_PORT;
 use verwalter_node::mesh::{DEFAULT_STORAGE_DIR, LocalMesh, daemon_options, links};
@@ -20,7 +20,7 @@ use verwalter_node::port_check::{
 };
 
 use super::{encrypted_mesh, print_line};
-use crate::ctl::flags::EXIT_PROBLEMS_FOUND;
+use crate::ctl::check_no_problems;
 
 /// A port counts as blocked after this many rounds. They last long enough for TCP to repeat a lost packet.
 const MAX_ROUNDS: usize = 30;
@@ -247,11 +247,7 @@ pub fn check_ports(key: Option<&ClusterSecretKey>, is_json: bool) -> CommandResu
         (_, _, true) => "no other nodes are known".into(),
         (_, _, false) => format!("all ports are open to and from {names}"),
     })?;
-    if text.is_empty() {
-        Ok(())
-    } else {
-        Err(CommandFailure::reported(EXIT_PROBLEMS_FOUND))
-    }
+    check_no_problems(text.is_empty())
 }
 
 /// Checks the ports between this host and all nodes of the cluster of `contact`, and prints the missing rules.

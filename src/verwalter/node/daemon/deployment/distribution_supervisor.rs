@@ -15,7 +15,7 @@ use std::time::Duration;
 use common::daemon::journal::JOURNAL_STREAM_VARIABLE;
 use common::lithos_config::master::LithosDirectories;
 use common::metrics::instance::InstanceExitCause;
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 use sys::poller::{EpollInterest, EpollPoller};
 use sys::process::{ChildProcess, ChildWaitOptions, ProcessSpawnOptions, spawn, wait};
 use sys::time::{MonotonicTime, UnixTime};

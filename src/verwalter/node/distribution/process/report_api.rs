@@ -12,8 +12,7 @@ use common::application::process::{
 use common::lithos_config::master::LithosDirectories;
 use common::lithos_config::{layers, set_aside};
 use serde::Deserialize as _;
-use serde_derive::Deserialize;
-use serde_json::{Map, Value};
+use serde_json::Value;
 use sys::fs::space;
 use verwalter_model::application::output_log;
 use verwalter_model::application::status::ApplicationStatus;
