@@ -140,7 +140,7 @@ YAML
     forwards 'logs|--follow|shop|web' _logs -f web --on=shop
     cd "$BATS_TEST_TMPDIR"
     forwards 'restore|--yes|shop' --on shop restore --yes
-    forwards 'run|shop|run--web|echo|--on|blog' run --rm --on shop web echo --on blog
+    forwards 'run|--|shop|run--web|echo|--on|blog' run --rm --on shop web echo --on blog
     forwards 'exec|shop|web|sh' exec web --on shop sh
     run -122 vagga --on shop stop --on blog
     run -122 vagga stop --on
