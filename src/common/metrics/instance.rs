@@ -16,6 +16,9 @@ use std::fmt;
 use std::time::Duration;
 
 use serde_derive::{Deserialize, Serialize};
+use sys::time::UnixTime;
+
+use super::values::MetricValue;
 
 /// Two exits of a service instance that are more than this many seconds apart do not count as a crash loop.
 const CRASH_LOOP_WINDOW_SECS: u32 = 300;
@@ -89,6 +92,35 @@ pub struct InstanceStateMetric {
     pub cause: Option<InstanceExitCause>,
     /// The time between the last two exits in seconds, or 0 if the instance has exited fewer than two times.
     pub exit_interval_secs: u32,
+}
+
+/// The `state` metric of one instance in the metric files of `lithos_tree`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PublishedInstance {
+    /// `SANDBOX/PROCESS.N`.
+    pub name: String,
+    /// The time of the last start or exit. It is zero while lithos writes the metric.
+    pub since: UnixTime,
+    /// `None` if the metric was read while lithos wrote it.
+    pub state: Option<InstanceStateMetric>,
+}
+
+/// Returns the instances among the `metrics` of a supervisor.
+pub fn published(metrics: &[(String, MetricValue)]) -> impl Iterator<Item = PublishedInstance> {
+    #[derive(Deserialize)]
+    struct StateLabels {
+        state: String,
+    }
+    metrics.iter().filter_map(|(labels, value)| {
+        let MetricValue::State(since, text) = value else {
+            return None;
+        };
+        Some(PublishedInstance {
+            name: serde_json::from_str::<StateLabels>(labels).ok()?.state,
+            since: UnixTime::from_millis(*since),
+            state: parse(text),
+        })
+    })
 }
 
 impl InstanceStateMetric {

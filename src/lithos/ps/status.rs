@@ -11,9 +11,10 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use common::metrics::instance::{self, PublishedInstance};
 use common::metrics::job::{self, JobStatus, JobStatusMap};
 use common::metrics::values::MetricValue;
-use common::metrics::{MetricLabels, instance, reader};
+use common::metrics::{MetricLabels, reader};
 use sys::time::UnixTime;
 
 use crate::running::{RunningContainer, RunningSupervisor, sort_containers};
@@ -68,10 +69,10 @@ impl LithosSupervisorStatus {
         }
         let prefix = metrics_prefix(&process);
         let metrics = prefix.as_deref().and_then(|prefix| reader::read(prefix).ok());
-        let metrics = BTreeMap::from_iter(metrics.unwrap_or_default());
+        let metrics = metrics.unwrap_or_default();
         LithosSupervisorStatus {
-            restarts: restart_counts(&metrics, names.iter().map(String::as_str)),
-            crashes: crash_loops(&metrics),
+            crashes: instance::published(&metrics).filter_map(crash_loop).collect(),
+            restarts: restart_counts(&BTreeMap::from_iter(metrics), names.iter().map(String::as_str)),
             jobs: prefix
                 .and_then(|prefix| job::read(&prefix).ok())
                 .unwrap_or_default(),
@@ -253,23 +254,14 @@ fn restart_counts<'a>(
     entries.filter_map(count_for_entry).collect()
 }
 
-fn crash_loops(values: &BTreeMap<String, MetricValue>) -> BTreeMap<String, String> {
-    let now = UnixTime::now();
-    let crash = |(description, value): (&String, &MetricValue)| {
-        let MetricValue::State(since, text) = value else {
-            return None;
-        };
-        let mut labels: BTreeMap<String, String> = serde_json::from_str(description).ok()?;
-        let instance = instance::parse(text)?;
-        let cause = instance
-            .cause
-            .filter(|_| instance.is_crash_looping(now.duration_since(UnixTime::from_millis(*since))))?;
-        Some((
-            labels.remove("state")?,
-            format!("{cause}, {} restarts", instance.restarts),
-        ))
-    };
-    values.iter().filter_map(crash).collect()
+/// Returns the name of an instance that is in a crash loop, and the description of that loop.
+fn crash_loop(instance: PublishedInstance) -> Option<(String, String)> {
+    let age = UnixTime::now().duration_since(instance.since);
+    let state = instance.state.filter(|state| state.is_crash_looping(age))?;
+    Some((
+        instance.name,
+        format!("{}, {} restarts", state.cause?, state.restarts),
+    ))
 }
 
 #[cfg(test)]

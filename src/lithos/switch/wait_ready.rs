@@ -11,9 +11,8 @@ use std::time::{Duration, Instant};
 
 use common::cli::output::print_stderr;
 use common::daemon::executable;
-use common::metrics::instance::InstanceStateMetric;
-use common::metrics::values::MetricValue;
-use common::metrics::{self, reader};
+use common::metrics::instance::{InstanceStateMetric, published};
+use common::metrics::reader;
 use sys::poll::wait;
 use sys::time::MonotonicTime;
 
@@ -284,16 +283,11 @@ impl SandboxConfigRolloutWaiter {
 
     /// Returns the status of each watched instance from the metrics of `lithos_tree`.
     fn instance_states(&self) -> BTreeMap<String, InstanceStateMetric> {
-        let published = reader::read(&self.runtime.join("metrics")).unwrap_or_default();
-        let parse = |(description, value): (String, MetricValue)| {
-            let MetricValue::State(_, text) = value else {
-                return None;
-            };
-            let mut description: BTreeMap<String, String> = serde_json::from_str(&description).ok()?;
-            let name = description.remove("state").filter(|name| self.is_watched(name))?;
-            Some((name, metrics::instance::parse(&text)?))
-        };
-        published.into_iter().filter_map(parse).collect()
+        let metrics = reader::read(&self.runtime.join("metrics")).unwrap_or_default();
+        let watched = published(&metrics).filter(|instance| self.is_watched(&instance.name));
+        watched
+            .filter_map(|instance| Some((instance.name, instance.state?)))
+            .collect()
     }
 
     fn is_watched(&self, name: &str) -> bool {

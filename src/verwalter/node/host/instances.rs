@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use cluster::ClockReading;
 use common::daemon::pid_file;
-use common::metrics::instance::{self, InstanceStateMetric, ServiceInstancePhase};
+use common::metrics::instance::{self, InstanceStateMetric, PublishedInstance, ServiceInstancePhase};
 use common::metrics::instance_files::{FailingChecks, read_failing_checks};
 use common::metrics::reader::RawMetricFiles;
 use common::metrics::values::MetricValue;
@@ -144,17 +144,14 @@ impl LithosInstanceStatusReader {
 
     fn update_from_metrics(&mut self, metrics: Vec<(String, MetricValue)>, now: ClockReading) {
         self.oom_kills = metrics.iter().filter_map(oom_counter).collect();
-        let states = metrics.into_iter().filter_map(|(labels, value)| match value {
-            MetricValue::State(since, text) => {
-                Some((instance_name(&labels)?, UnixTime::from_millis(since), text))
-            }
-            _ => None,
-        });
         let mut previous_states = std::mem::take(&mut self.observations);
-        for (name, since, text) in states {
+        for PublishedInstance { name, since, state } in instance::published(&metrics) {
+            if split_instance_name(&name).is_none() {
+                continue;
+            }
             let previous = previous_states.remove(&name);
             // A zero timestamp means that lithos is writing this state right now.
-            let parsed = instance::parse(&text).filter(|_| since > UnixTime::ZERO);
+            let parsed = state.filter(|_| since > UnixTime::ZERO);
             let seen = match (parsed, previous) {
                 (Some(instance), Some(previous))
                     if (instance, since) == (previous.instance, previous.since) =>
@@ -222,14 +219,6 @@ fn oom_counter((labels, value): &(String, MetricValue)) -> Option<(String, u64)>
         return None;
     }
     Some((labels.remove("group")?, count))
-}
-
-/// Extracts the instance name from metric labels of the form `{"state":"SANDBOX/PROCESS.N"}`.
-fn instance_name(labels: &str) -> Option<String> {
-    let mut labels: BTreeMap<String, String> = serde_json::from_str(labels).ok()?;
-    labels
-        .remove("state")
-        .filter(|name| split_instance_name(name).is_some())
 }
 
 fn split_instance_name(name: &str) -> Option<(&str, &str, u32)> {
