@@ -87,7 +87,7 @@ pub struct MonitoringAgent {
 /// Loads the cluster keys, and fails if the agent needs one but has none.
 fn load_keys(options: &CantalAgentOptions) -> Result<ClusterKeyring, String> {
     let keys = ClusterKeyring::load(options.key_file.as_deref())?;
-    read_access::require_key(&keys, options.address.ip())?;
+    read_access::require_key(&keys, options.host)?;
     Ok(keys)
 }
 
@@ -103,18 +103,18 @@ impl MonitoringAgent {
             )
         })?;
         let keys = load_keys(&options)?;
-        let mut server =
-            HttpServer::new(&poller, 1, HttpLimits::default()).with_path_prefix(&options.proxy_path);
+        let mut server = HttpServer::new(&poller, 1, HttpLimits::default())
+            .with_path_prefix(options.proxy_path.as_deref().unwrap_or_default());
         let listen_error = |address: SocketAddr| {
             move |e: io::Error| {
                 format!("cannot listen on {address}: {e}; choose another address with --host and --port")
             }
         };
         server
-            .listen(options.address)
-            .map_err(listen_error(options.address))?;
-        let host = options.address.ip();
-        let local = SocketAddr::new([127, 0, 0, 1].into(), options.address.port());
+            .listen(options.address())
+            .map_err(listen_error(options.address()))?;
+        let host = options.host;
+        let local = SocketAddr::new([127, 0, 0, 1].into(), options.port);
         if options.bind_localhost && host != local.ip() && !host.is_unspecified() {
             server.listen(local).map_err(listen_error(local))?;
         }
@@ -174,7 +174,7 @@ impl MonitoringAgent {
         };
         agent.reload();
         agent.start_gossip(now).map_err(|e| match e.kind() {
-            io::ErrorKind::AddrInUse => listen_error(agent.options.address)(e),
+            io::ErrorKind::AddrInUse => listen_error(agent.options.address())(e),
             _ => e.to_string(),
         })?;
         agent.restore(now);
@@ -218,12 +218,12 @@ impl MonitoringAgent {
                 }
             },
         };
-        let socket = UdpSocket::bind(self.options.address)?;
+        let socket = UdpSocket::bind(self.options.address())?;
         socket.set_nonblocking(true)?;
         self.poller.add(&socket, GOSSIP_TOKEN, EpollInterest::Read)?;
         self.socket = Some(socket);
         let [host, name] = self.state.names.clone();
-        let addresses = advertised_addresses(self.options.address);
+        let addresses = advertised_addresses(self.options.address());
         let identity = GossipNodeIdentity {
             id,
             cluster,
@@ -328,7 +328,7 @@ impl MonitoringAgent {
     /// Updates the IP addresses that this node announces, and reloads the cluster keys if they have changed.
     fn refresh_addresses_and_keys(&mut self) {
         if let Some(gossip) = &mut self.state.gossip {
-            gossip.set_addresses(advertised_addresses(self.options.address));
+            gossip.set_addresses(advertised_addresses(self.options.address()));
         }
         if let Err(reason) = self.state.keys.reload() {
             self.warn_rate_limited(

@@ -14,66 +14,92 @@ use serde_json::json;
 use sys::random;
 use sys::time::UnixTime;
 
-use crate::alerts::MonitoringAlert;
 use crate::alerts::built_in::NODE_UNREACHABLE;
 use crate::alerts::silences::{AlertSilence, MAX_SILENCE_DURATION};
+use crate::alerts::{AlertReceiverStatus, MonitoringAlert, TestAlertStatus, UnmatchedAlertRule};
 use crate::api::AgentApiReply;
-use crate::fan_out::FanOutResponseFormat;
+use crate::fan_out::{FanOutResponseFormat, NodeResponse};
 use crate::history::SeriesOwner;
 use crate::routes::AlertWriteEndpoint;
 use crate::state::MonitoringAgentState;
 
-#[derive(Deserialize)]
+#[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct CreateSilenceRequest {
-    duration: String,
+pub struct CreateSilenceRequest {
+    pub duration: String,
     #[serde(default)]
-    matchers: BTreeMap<String, String>,
+    pub matchers: BTreeMap<String, String>,
     #[serde(default)]
-    comment: String,
+    pub comment: String,
 }
 
-#[derive(Deserialize)]
-struct CancelSilenceRequest {
-    id: String,
+#[derive(Serialize, Deserialize)]
+pub struct CancelSilenceRequest {
+    pub id: String,
+}
+
+/// The response to the creation or cancellation of a silence. It is also a valid `SilenceList`.
+#[derive(Default, Serialize, Deserialize)]
+pub struct SilenceResponse {
+    pub silences: Vec<AlertSilence>,
+    /// The nodes that did not accept the change.
+    pub unconfirmed: Vec<NodeResponse>,
+    pub warning: Option<String>,
+}
+
+/// The body of the `/v2/alerts` response.
+#[derive(Serialize, Deserialize)]
+pub struct AlertsResponse {
+    pub monitoring: AgentMonitoringStatus,
+    pub rules: usize,
+    pub alerts: Vec<ReportedAlert>,
+    /// The alerts that are pending.
+    pub waiting: Vec<ReportedAlert>,
+    pub unmatched: Vec<UnmatchedAlertRule>,
+    pub silences: Vec<AlertSilence>,
+    pub receivers: Vec<AlertReceiverStatus>,
+    pub test: TestAlertStatus,
+    pub time: UnixTime,
+}
+
+#[derive(Serialize, Deserialize)]
+pub struct ReportedAlert {
+    #[serde(flatten)]
+    pub alert: MonitoringAlert,
+    owner: Option<SeriesOwner<String>>,
+    since: UnixTime,
+    pub silenced_until: Option<UnixTime>,
 }
 
 impl MonitoringAgentState {
     pub fn alerts_response(&self, now: ClockReading) -> HttpResponse {
-        #[derive(Serialize)]
-        struct AlertJson<'a> {
-            #[serde(flatten)]
-            alert: &'a MonitoringAlert,
-            owner: Option<SeriesOwner<&'a str>>,
-            since: UnixTime,
-            silenced_until: Option<UnixTime>,
-        }
-        let to_json = |alert| AlertJson {
-            alert,
-            owner: MonitoringAlert::owner(alert),
+        let to_reported = |alert: &MonitoringAlert| ReportedAlert {
+            alert: alert.clone(),
+            owner: alert.owner().map(SeriesOwner::into_owned),
             since: now.to_wall_time(alert.since),
             silenced_until: self.alerts.silenced_until(alert, now.wall),
         };
-        let (firing, pending): (Vec<_>, Vec<_>) = self
+        let (alerts, waiting) = self
             .alerts
             .iter()
-            .map(to_json)
+            .map(to_reported)
             .partition(|entry| entry.alert.is_firing);
         let monitoring = AgentMonitoringStatus {
             config: self.config.clone(),
             gaps: self.alerts.gaps(),
             last_heartbeat: self.alerts.last_heartbeat(),
         };
-        HttpResponse::json(&json!({
-            "monitoring": monitoring,
-            "rules": self.alerts.rule_count(),
-            "alerts": firing,
-            "waiting": pending,
-            "unmatched": self.alerts.unmatched_rules(&self.history),
-            "silences": Vec::from_iter(self.alerts.silences.active(now.wall)),
-            "receivers": self.alerts.receiver_statuses(),
-            "test": self.alerts.test_status(),
-            "time": now.wall,
+        // The conversion sorts the keys.
+        HttpResponse::json(&json!(AlertsResponse {
+            monitoring,
+            rules: self.alerts.rule_count(),
+            alerts,
+            waiting,
+            unmatched: self.alerts.unmatched_rules(&self.history),
+            silences: self.alerts.silences.active(now.wall).cloned().collect(),
+            receivers: self.alerts.receiver_statuses(),
+            test: self.alerts.test_status().clone(),
+            time: now.wall,
         }))
     }
 
@@ -136,7 +162,11 @@ impl MonitoringAgentState {
             .silences
             .merge(silence.clone(), now.wall)
             .map_err(conflict)?;
-        let body = json!({ "warning": self.unknown_name_warning(&silence, now), "silences": [silence] });
+        let body = SilenceResponse {
+            warning: self.unknown_name_warning(&silence, now),
+            silences: vec![silence],
+            unconfirmed: Vec::new(),
+        };
         Ok(AgentApiReply::FanOut(
             FanOutResponseFormat::Silences,
             HttpResponse::json(&body),

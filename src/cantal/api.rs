@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use cluster::http::{HttpRequest, HttpResponse, protect};
 use cluster::monitoring::MonitoringGaps;
 use cluster::{ClockReading, MachineId};
-use serde_derive::Serialize;
+use serde_derive::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 use sys::time::{UnixTime, millis};
 
@@ -18,8 +18,8 @@ use crate::graphql::{CantalGraphqlResolver, SCHEMA};
 use crate::page::serve_web_ui;
 use crate::prometheus::{self, ExpositionFormat};
 use crate::query::{
-    LatestSeriesValue, LatestStateMetricValue, MetricQueryBudget, ParsedMetricQuery, latest_value,
-    list_metrics,
+    LatestSeriesValue, LatestStateMetricValue, MetricQueryBudget, ParsedMetricQuery, QueryRequest,
+    QueryResponse, latest_value, list_metrics,
 };
 use crate::routes::{CantalEndpoint, ROUTES};
 use crate::scan::{ExitedProcessCpuUsage, ProcessSnapshot};
@@ -38,43 +38,66 @@ pub enum AgentApiReply {
     FanOut(FanOutResponseFormat, HttpResponse),
 }
 
-#[derive(Serialize)]
-struct PendingPeerJson {
-    addr: SocketAddr,
-    attempts: u32,
+#[derive(Serialize, Deserialize)]
+pub struct PendingPeerJson {
+    pub addr: SocketAddr,
+    pub attempts: u32,
 }
 
 /// The body of the `/v2/status` response, which health checks poll frequently.
 ///
 /// The fields are in alphabetical order, to match the key order of JSON objects that are built at run time.
-#[derive(Serialize)]
-struct AgentStatusResponse<'a> {
-    applications: usize,
-    boot_time: u64,
-    carbon: Json,
-    cluster_name: Option<&'a str>,
-    has_cluster_key: bool,
-    history_bytes: usize,
-    hostname: &'a str,
-    id: Option<MachineId>,
-    kernel: &'a str,
-    name: &'a str,
+#[derive(Serialize, Deserialize)]
+pub struct AgentStatusResponse<'a> {
+    pub applications: usize,
+    pub boot_time: u64,
+    pub carbon: Json,
+    pub cluster_name: Option<&'a str>,
+    pub has_cluster_key: bool,
+    pub history_bytes: usize,
+    pub hostname: &'a str,
+    pub id: Option<MachineId>,
+    pub kernel: &'a str,
+    pub name: &'a str,
     /// The subnets given with `--network`. `verwalter_ctl join` reads this field to configure a joining node
     /// with the same subnets.
-    networks: Vec<String>,
-    num_peers: usize,
-    num_stale: usize,
-    processes: usize,
+    pub networks: Vec<String>,
+    pub num_peers: usize,
+    pub num_stale: usize,
+    pub processes: usize,
     #[serde(rename = "scan_duration")]
-    scan_duration_ms: u64,
-    self_report: &'a Json,
-    series: usize,
-    series_refused: u64,
-    startup_time: UnixTime,
-    storage: Option<HistorySaveStats>,
-    threads_report: &'a Json,
-    time: UnixTime,
-    version: &'a str,
+    pub scan_duration_ms: u64,
+    pub self_report: Cow<'a, Json>,
+    pub series: usize,
+    pub series_refused: u64,
+    pub startup_time: UnixTime,
+    pub storage: Option<HistorySaveStats>,
+    pub threads_report: Cow<'a, Json>,
+    pub time: UnixTime,
+    pub version: &'a str,
+}
+
+#[derive(Serialize, Deserialize)]
+pub struct ProcessListResponse<'a> {
+    pub boot_time: u64,
+    pub all: Vec<Cow<'a, ProcessSnapshot>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ended: Option<ExitedProcessCpuUsage<'a>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub hidden: Option<&'a str>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub struct PeerListResponse<'a> {
+    #[serde(borrow)]
+    pub peers: Vec<GossipPeerJson<'a>>,
+    pub pending: Vec<PendingPeerJson>,
+    pub startup_time: UnixTime,
+    /// True if the agent has a cluster key (the cluster's shared secret). `None` if the agent is not
+    /// in a cluster, in which case it is not possible to add nodes.
+    pub has_cluster_key: Option<bool>,
+    /// verwalter polls this list anyway, so it needs no second request.
+    pub monitoring_gaps: MonitoringGaps,
 }
 
 impl MonitoringAgentState {
@@ -199,7 +222,7 @@ impl MonitoringAgentState {
             num_stale,
             processes: self.scan.processes().len(),
             scan_duration_ms: millis(self.scan_duration),
-            self_report: &usage.process,
+            self_report: Cow::Borrowed(&usage.process),
             series: self.history.count(),
             series_refused: self.history.rejected_count() + rejected,
             startup_time: now.to_wall_time(self.started),
@@ -207,7 +230,7 @@ impl MonitoringAgentState {
                 .storage
                 .as_ref()
                 .map(|storage| storage.last_save.unwrap_or_default()),
-            threads_report: &usage.threads,
+            threads_report: Cow::Borrowed(&usage.threads),
             time: now.wall,
             version: env!("CARGO_PKG_VERSION"),
         };
@@ -215,15 +238,6 @@ impl MonitoringAgentState {
     }
 
     fn processes_response(&self, access: ProcessListAccessLevel) -> HttpResponse {
-        #[derive(Serialize)]
-        struct ProcessListResponse<'a> {
-            boot_time: u64,
-            all: Vec<Cow<'a, ProcessSnapshot>>,
-            #[serde(skip_serializing_if = "Option::is_none")]
-            ended: Option<ExitedProcessCpuUsage<'a>>,
-            #[serde(skip_serializing_if = "Option::is_none")]
-            hidden: Option<&'a str>,
-        }
         let body = ProcessListResponse {
             boot_time: self.scan.boot_time(),
             all: self
@@ -286,11 +300,8 @@ impl MonitoringAgentState {
             Ok(json) => json,
             Err(e) => return HttpResponse::error(400, &format!("the request body is not valid JSON: {e}")),
         };
-        let Some(rules) = json
-            .get("rules")
-            .and_then(Json::as_object)
-            .filter(|r| r.len() <= MAX_RULES)
-        else {
+        let request = serde_json::from_value::<QueryRequest<Json>>(json).ok();
+        let Some(QueryRequest { rules }) = request.filter(|request| request.rules.len() <= MAX_RULES) else {
             return HttpResponse::error(
                 400,
                 &format!(
@@ -299,28 +310,17 @@ impl MonitoringAgentState {
             );
         };
         let (mut values, mut budget) = (BTreeMap::new(), MetricQueryBudget::new());
-        for (name, rule) in rules {
+        for (name, rule) in &rules {
             let rule = ParsedMetricQuery::parse(rule, &budget);
             match rule.and_then(|rule| rule.evaluate(&self.history, now, &mut budget)) {
                 Ok(result) => values.insert(name.as_str(), result),
                 Err(reason) => return HttpResponse::error(400, &format!("{name}: {reason}")),
             };
         }
-        HttpResponse::json(&BTreeMap::from([("values", values)]))
+        HttpResponse::json(&QueryResponse { values })
     }
 
     fn peers_response(&self, now: ClockReading) -> HttpResponse {
-        #[derive(Serialize)]
-        struct PeerListResponse<'a> {
-            peers: Vec<GossipPeerJson<'a>>,
-            pending: Vec<PendingPeerJson>,
-            startup_time: UnixTime,
-            /// True if the agent has a cluster key (the cluster's shared secret). `None` if the agent is not
-            /// in a cluster, in which case it is not possible to add nodes.
-            has_cluster_key: Option<bool>,
-            /// verwalter polls this list anyway, so it needs no second request.
-            monitoring_gaps: MonitoringGaps,
-        }
         let gossip = self.gossip.iter();
         let peers = gossip.clone().flat_map(|gossip| gossip.peer_views(now));
         let pending = gossip.flat_map(GossipStateMachine::pending);

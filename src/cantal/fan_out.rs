@@ -11,9 +11,13 @@ use cluster::http::{
     HttpClient, HttpConnectionId, HttpMethod, HttpRequest, HttpRequestId, HttpResponse, OutgoingHttpRequest,
 };
 use cluster::{ClusterSecretKey, api_client};
+use serde_derive::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 use sys::poller::{EpollEventBuffer, EpollPoller};
 use sys::time::MonotonicTime;
+
+use crate::alert_requests::SilenceResponse;
+use crate::query::QueryResponse;
 
 /// Default and maximum time to wait for the response of a node.
 const NODE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -49,13 +53,34 @@ fn parse_timeout(query: &str) -> Result<Duration, HttpResponse> {
 /// The format of the merged response to a cluster-wide query.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FanOutResponseFormat {
-    /// JSON of the form `{"machines": {ID: {"name": …, "values": …}}}`.
+    /// A [`ClusterResponse`] with the query results of each node.
     Json,
     /// Like `Json`, with each node's response to `/v2/alerts` as its `values`.
     Alerts,
     /// The local response, which holds a changed silence and is sent to all nodes. `unconfirmed` is added to
     /// it, and lists the nodes that did not accept it.
     Silences,
+}
+
+/// The responses of all nodes, by machine ID.
+#[derive(Serialize, Deserialize)]
+pub struct ClusterResponse {
+    pub machines: BTreeMap<String, NodeResponse>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub struct NodeResponse {
+    pub name: String,
+    #[serde(flatten)]
+    pub outcome: NodeOutcome,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum NodeOutcome {
+    /// The agent passes these on unchanged, because the node may run another release.
+    Values(Json),
+    Error(String),
 }
 
 /// A node to which a cluster-wide query is forwarded.
@@ -223,46 +248,45 @@ impl QueryFanOut {
 impl FanOutResponseFormat {
     fn merge_responses(self, results: Vec<(String, String, NodeQueryResult)>) -> HttpResponse {
         if self == FanOutResponseFormat::Silences {
-            return HttpResponse::json(&merge_confirmations(&results));
+            return HttpResponse::json(&json!(merge_confirmations(results)));
         }
-        let mut merged = serde_json::Map::new();
+        let mut machines = BTreeMap::new();
         for (id, name, node_result) in results {
             let values = node_result.and_then(|body| match self {
                 FanOutResponseFormat::Alerts => serde_json::from_slice(&body).map_err(|e| e.to_string()),
                 _ => extract_json_values(&body),
             });
-            let entry = match values {
-                Ok(values) => json!({"name": name, "values": values}),
-                Err(reason) => json!({"name": name, "error": reason}),
-            };
-            merged.insert(id, entry);
+            let outcome = values.map_or_else(NodeOutcome::Error, NodeOutcome::Values);
+            machines.insert(id, NodeResponse { name, outcome });
         }
-        HttpResponse::json(&json!({ "machines": merged }))
+        HttpResponse::json(&json!(ClusterResponse { machines }))
     }
 }
 
 /// Adds the failures of other nodes to the local response, which is the first of `results`.
-fn merge_confirmations(results: &[(String, String, NodeQueryResult)]) -> serde_json::Map<String, Json> {
+fn merge_confirmations(results: Vec<(String, String, NodeQueryResult)>) -> SilenceResponse {
     let local = results
         .first()
         .and_then(|(.., body)| serde_json::from_slice(body.as_ref().ok()?).ok());
-    let mut response: serde_json::Map<String, Json> = local.unwrap_or_default();
-    let failures = results
-        .iter()
-        .filter_map(|(_, name, result)| Some(json!({"name": name, "error": result.as_ref().err()?})));
-    response.insert("unconfirmed".into(), failures.collect());
-    response
+    let failures = results.into_iter().filter_map(|(_, name, result)| {
+        let outcome = NodeOutcome::Error(result.err()?);
+        Some(NodeResponse { name, outcome })
+    });
+    SilenceResponse {
+        unconfirmed: failures.collect(),
+        ..local.unwrap_or_default()
+    }
 }
 
 /// Extracts the results from a node's JSON response.
 fn extract_json_values(body: &[u8]) -> Result<Json, String> {
-    let mut response: Json = serde_json::from_slice(body).map_err(|e| e.to_string())?;
-    match response.get_mut("values") {
-        Some(values) => Ok(values.take()),
-        None => Err(
+    match serde_json::from_slice(body) {
+        Ok(QueryResponse { values }) => Ok(values),
+        Err(e) if e.is_data() => Err(
             "the response has no query results; check that a cantal agent listens at the node's address"
                 .into(),
         ),
+        Err(e) => Err(e.to_string()),
     }
 }
 

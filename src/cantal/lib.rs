@@ -60,7 +60,7 @@ use flags::{CantalAgentOptions, TOOL};
 const AGENT_SUBCOMMAND: MulticallSubcommand = MulticallSubcommand {
     name: "agent",
     about: "Run the monitoring daemon",
-    tool: || TOOL.untyped(),
+    tool: &TOOL,
     main: run_agent,
 };
 
@@ -81,8 +81,8 @@ fn run_subcommand() -> i32 {
         args.push("--help".into());
     }
     if requests_documentation(&args) {
-        let overview = terminal::TOOL.untyped().with_subcommands(&[AGENT_SUBCOMMAND]);
-        return overview.parse_args(args).err().unwrap_or_default();
+        let overview = terminal::TOOL.with_subcommands(&[AGENT_SUBCOMMAND]);
+        return overview.check(args).err().unwrap_or_default();
     }
     match args.split_first() {
         Some((first, rest)) if first == AGENT_SUBCOMMAND.name => {
@@ -93,8 +93,8 @@ fn run_subcommand() -> i32 {
 }
 
 fn run_agent() -> i32 {
-    TOOL.run(|parsed| {
-        let agent = match CantalAgentOptions::new(&parsed) {
+    TOOL.main(|options| {
+        let agent = match CantalAgentOptions::resolve(options) {
             Ok(options) => MonitoringAgent::start(options),
             Err(e) => return Ok(TOOL.usage_error(&e)),
         };

@@ -1,22 +1,24 @@
 //! Handlers and authorization for the HTTP requests that add nodes to the cluster or remove them.
 
+use std::net::SocketAddr;
+
 use cluster::http::{HttpRequest, HttpResponse};
 use cluster::{ClockReading, auth};
-use serde_derive::Deserialize;
+use serde_derive::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::state::MonitoringAgentState;
 
 const NOT_IN_CLUSTER_MESSAGE: &str = "this agent is not in a cluster; start it with --cluster-name";
 
-#[derive(Deserialize)]
-struct AddHostRequest {
-    addr: String,
+#[derive(Serialize, Deserialize)]
+pub struct AddHostRequest {
+    pub addr: SocketAddr,
 }
 
-#[derive(Deserialize)]
-struct RemoveHostRequest {
-    host: String,
+#[derive(Serialize, Deserialize)]
+pub struct RemoveHostRequest {
+    pub host: String,
 }
 
 impl MonitoringAgentState {
@@ -26,8 +28,7 @@ impl MonitoringAgentState {
         {
             return rejection;
         }
-        let host = serde_json::from_slice::<AddHostRequest>(&request.body).ok();
-        let Some(address) = host.and_then(|host| host.addr.parse().ok()) else {
+        let Ok(AddHostRequest { addr: address }) = serde_json::from_slice(&request.body) else {
             let reason =
                 "the request body must be {\"addr\": \"IP:PORT\"}, with the address of another agent";
             return HttpResponse::error(400, reason);

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use cluster::ClockReading;
 use common::daemon::worker::{ForkedWorkerProcess, write_json_line};
-use serde_derive::Serialize;
+use serde_derive::{Deserialize, Serialize};
 use sys::fs::replace;
 use sys::poller::{EpollEventBuffer, EpollInterest, EpollPoller};
 use sys::time::{MonotonicTime, UnixTime, millis};
@@ -33,7 +33,7 @@ const SILENCES_FILE: &str = "silences.json";
 
 /// Statistics of the last successful save of the metric history, as shown in the `/status` response. The
 /// fields are in alphabetical order, like all other keys in that response.
-#[derive(Debug, Clone, Copy, Default, Serialize)]
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 pub struct HistorySaveStats {
     #[serde(rename = "duration")]
     duration_ms: u64,

@@ -15,8 +15,12 @@ pub struct IpSubnet {
 impl IpSubnet {
     /// Parses the values of `--network`.
     pub fn parse_options(values: &[String]) -> Result<Vec<IpSubnet>, String> {
-        let parse = |text: &String| text.parse().map_err(|reason| format!("--network {reason}"));
-        values.iter().map(parse).collect()
+        values.iter().map(|text| IpSubnet::parse_option(text)).collect()
+    }
+
+    /// Parses a value of `--network`.
+    pub fn parse_option(text: &str) -> Result<IpSubnet, String> {
+        text.parse().map_err(|reason| format!("--network {reason}"))
     }
 
     /// Formats `subnets` as a comma-separated list for messages.

@@ -9,7 +9,7 @@ use std::path::Path;
 
 use common::cli::output::{print, stdout_error};
 use common::cli::subcommand::MulticallSubcommand;
-use common::cli::{CliOption, CliProgramSpec, ManPageContent};
+use common::cli::{CliOption, CliProgramSpec, ManPageContent, flag};
 use common::daemon::executable;
 
 /// The subcommands of `lithos`. The subcommand `NAME` runs the program `lithos_NAME`.
@@ -17,79 +17,79 @@ const SUBCOMMANDS: &[MulticallSubcommand] = &[
     MulticallSubcommand {
         name: "ps",
         about: "List the running containers",
-        tool: || crate::ps::flags::TOOL.untyped(),
+        tool: &crate::ps::flags::TOOL,
         main: crate::ps::main,
     },
     MulticallSubcommand {
         name: "logs",
         about: "Print or follow the output of a service",
-        tool: || crate::service::flags::LOGS.untyped(),
+        tool: &crate::service::flags::LOGS,
         main: crate::service::logs::main,
     },
     MulticallSubcommand {
         name: "restart",
         about: "Restart a service and wait until it is ready",
-        tool: || crate::service::flags::RESTART.untyped(),
+        tool: &crate::service::flags::RESTART,
         main: crate::service::restart::main,
     },
     MulticallSubcommand {
         name: "exec",
         about: "Run a program in a running container",
-        tool: || crate::service::flags::EXEC.untyped(),
+        tool: &crate::service::flags::EXEC,
         main: crate::service::exec::main,
     },
     MulticallSubcommand {
         name: "check",
         about: "Validate the configuration and images",
-        tool: || crate::check::flags::TOOL.untyped(),
+        tool: &crate::check::flags::TOOL,
         main: crate::check::main,
     },
     MulticallSubcommand {
         name: "switch",
         about: "Replace a sandbox's processes file and apply it",
-        tool: || crate::switch::flags::TOOL.untyped(),
+        tool: &crate::switch::flags::TOOL,
         main: crate::switch::main,
     },
     MulticallSubcommand {
         name: "cmd",
         about: "Run a one-off command in a sandbox",
-        tool: || crate::cmd::flags::TOOL.untyped(),
+        tool: &crate::cmd::flags::TOOL,
         main: crate::cmd::main,
     },
     MulticallSubcommand {
         name: "snapshot",
         about: "Take a consistent snapshot of a sandbox's volumes",
-        tool: || crate::snapshot::flags::TOOL.untyped(),
+        tool: &crate::snapshot::flags::TOOL,
         main: crate::snapshot::main,
     },
     MulticallSubcommand {
         name: "clean",
         about: "List or delete unused images",
-        tool: || crate::clean::flags::TOOL.untyped(),
+        tool: &crate::clean::flags::TOOL,
         main: crate::clean::main,
     },
     MulticallSubcommand {
         name: "crypt",
         about: "Encrypt or decrypt secrets",
-        tool: || crate::crypt::flags::TOOL.untyped(),
+        tool: &crate::crypt::flags::TOOL,
         main: crate::crypt::main,
     },
     MulticallSubcommand {
         name: "mkdev",
         about: "Create the device nodes that containers see in /dev",
-        tool: || crate::mkdev::flags::TOOL.untyped(),
+        tool: &crate::mkdev::flags::TOOL,
         main: crate::mkdev::main,
     },
     MulticallSubcommand {
         name: "tree",
         about: "Run the supervisor daemon",
-        tool: || crate::tree::options::TOOL.untyped(),
+        tool: &crate::tree::options::TOOL,
         main: crate::tree::main,
     },
     MulticallSubcommand {
         name: "knot",
         about: "Run a single container for the supervisor",
-        tool: || crate::knot::options::TOOL.untyped(),
+        tool: &crate::knot::options::TOOL,
         main: crate::knot::main,
     },
 ];
@@ -98,13 +98,12 @@ const SUBCOMMANDS: &[MulticallSubcommand] = &[
 /// re-execute themselves, and other programs find them by their command line.
 const DAEMONS: [&str; 2] = ["tree", "knot"];
 
+const LINK: CliOption = flag(&["--link"])
+    .help("Create the program names lithos_ps, lithos_tree and so on as hard links beside this executable");
+
 const TOOL: CliProgramSpec = CliProgramSpec {
     examples: &["lithos logs shop/web"],
-    flags: &[CliOption::new(
-        "--link",
-        &["--link"],
-        "Create the program names lithos_ps, lithos_tree and so on as hard links beside this executable",
-    )],
+    flags: &[LINK],
     manual: ManPageContent {
         section: 8,
         description: &[
@@ -130,7 +129,7 @@ const TOOL: CliProgramSpec = CliProgramSpec {
             "lithos_knot(8)",
         ],
     },
-    ..CliProgramSpec::new("lithos", "runs and supervises containers in production")
+    ..CliProgramSpec::of::<()>("lithos", "runs and supervises containers in production")
 };
 
 /// Runs the selected lithos program and returns its exit code.
@@ -147,9 +146,9 @@ pub fn main() -> i32 {
     match find(first) {
         Some(daemon) if DAEMONS.contains(&first) => daemon.exec(TOOL.name, &args[1..]),
         Some(subcommand) => subcommand.run(TOOL.name, &args[1..]),
-        None if first == "--link" => link_all().map_or_else(|e| TOOL.fatal(&e), |()| 0),
-        None => match TOOL.with_subcommands(SUBCOMMANDS).parse_args(args) {
-            Ok(_) => TOOL.usage_error("the command must be the first argument"),
+        None if first == LINK.long_name() => link_all().map_or_else(|e| TOOL.fatal(&e), |()| 0),
+        None => match TOOL.with_subcommands(SUBCOMMANDS).check(args) {
+            Ok(()) => TOOL.usage_error("the command must be the first argument"),
             Err(exit) => exit,
         },
     }
@@ -159,7 +158,7 @@ pub fn main() -> i32 {
 fn link_all() -> Result<(), String> {
     let mut names: Vec<&str> = SUBCOMMANDS
         .iter()
-        .map(|subcommand| (subcommand.tool)().name)
+        .map(|subcommand| subcommand.tool.name)
         .collect();
     names.sort_unstable();
     link(&executable::current_path()?, &names)?;

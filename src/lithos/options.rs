@@ -1,61 +1,46 @@
-//! Command-line options shared by several lithos tools, with their spelling, help text and shell completions.
-//!
-//! Each tool passes its own value of the key type `K`, which identifies the option in that tool's parsed
-//! arguments.
+//! Command-line options that several lithos tools share.
 
-use common::cli::PositionalArgArity;
-use common::cli::{CliOption, PositionalArg, ShellCompletionKind};
+use std::str::FromStr;
 
-const MASTER_FILE_HELP: &str = "Master configuration file (default: /etc/lithos/master.yaml)";
+use common::cli::ShellCompletionKind::{Files, NamesIn, Words};
+use common::cli::{CliOption, PositionalArg, ShellCompletionKind, flag, option, options, positional};
 
-/// Defines `-C`/`--config`, the option that gives the path of `master.yaml` to `lithos_tree`, `lithos_check`
-/// and `lithos_clean`.
-pub const fn config<K: Copy>(key: K) -> CliOption<K> {
-    CliOption::new(key, &["-C", "--config"], MASTER_FILE_HELP).takes("FILE")
+use crate::config::master::DEFAULT_PATH;
+
+const fn master_file(names: &'static [&'static str]) -> CliOption {
+    option(names, "FILE")
+        .help("Master configuration file (default: /etc/lithos/master.yaml)")
+        .default(DEFAULT_PATH)
+        .complete(Files)
 }
 
-/// Defines `--master`, the option that gives the path of `master.yaml` to the tools that do not use
-/// `--config` for that.
-pub const fn master<K: Copy>(key: K) -> CliOption<K> {
-    CliOption::new(key, &["--master"], MASTER_FILE_HELP).takes("FILE")
-}
+/// The path of `master.yaml` for `lithos_tree`, `lithos_check` and `lithos_clean`.
+pub const CONFIG: CliOption = master_file(&["-C", "--config"]);
+/// The path of `master.yaml` for the other tools.
+pub const MASTER: CliOption = master_file(&["--master"]);
 
-/// Defines `--log-stderr`, which copies the log to standard error.
-pub const fn log_stderr<K: Copy>(key: K) -> CliOption<K> {
-    CliOption::new(key, &["--log-stderr"], "Also write the log to standard error")
-}
+/// The names of the files in the default directory of sandbox files.
+pub const SANDBOXES: ShellCompletionKind = NamesIn("/etc/lithos/sandboxes", ".yaml");
+pub const SANDBOX: PositionalArg = positional("sandbox").complete(SANDBOXES);
 
-/// Defines `--log-level`, which overrides the configured log level.
-pub const fn log_level<K: Copy>(key: K) -> CliOption<K> {
-    CliOption::new(key, &["--log-level"], "Override the configured log level").takes("LEVEL")
-}
+/// The default of `--timeout`, which limits the wait for new containers.
+pub const DEFAULT_WAIT_SECS: u64 = 600;
 
-/// Defines `-v`/`--verbose` with a tool-specific help text.
-pub const fn verbose<K: Copy>(key: K, help: &'static str) -> CliOption<K> {
-    CliOption::new(key, &["-v", "--verbose"], help)
-}
+options! {
+    #![to_args]
 
-/// Defines the sandbox name, which is the first positional argument.
-pub const fn sandbox(help: &'static str) -> PositionalArg {
-    PositionalArg {
-        name: "sandbox",
-        arity: PositionalArgArity::Required,
-        help,
-        completion: SANDBOX_COMPLETIONS,
+    #[derive(Default)]
+    pub struct LogOptions {
+        /// Also write the log to standard error
+        stderr: bool = flag(&["--log-stderr"]),
+        /// Override the configured log level
+        level: Option<String> = option(&["--log-level"], "LEVEL")
+            .complete(Words(&["error", "warn", "info", "debug", "trace"])),
     }
 }
 
-/// Shell completion for sandbox names. The names come from the file names in the default directory of sandbox
-/// files.
-pub const SANDBOX_COMPLETIONS: ShellCompletionKind =
-    ShellCompletionKind::NamesIn("/etc/lithos/sandboxes", ".yaml");
-
-/// Shell completions for option values, keyed by the value's placeholder.
-pub const VALUE_COMPLETIONS: &[(&str, ShellCompletionKind)] = &[
-    ("FILE", ShellCompletionKind::Files),
-    (
-        "LEVEL",
-        ShellCompletionKind::Words(&["error", "warn", "info", "debug", "trace"]),
-    ),
-    ("NAME", SANDBOX_COMPLETIONS),
-];
+/// Parses the value of the option `name`.
+pub fn seconds<N: FromStr>(name: &str, text: &str) -> Result<N, String> {
+    text.parse()
+        .map_err(|_| format!("{name} must be a number of seconds"))
+}

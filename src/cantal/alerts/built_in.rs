@@ -160,7 +160,7 @@ pub(super) fn delivery_failed_alert(receiver: AlertReceiverStatus) -> Option<Mon
     );
     Some(built_in_alert(
         NOTIFICATION_FAILED,
-        &[("receiver", receiver.name)],
+        &[("receiver", &receiver.name)],
         Warning,
         1.0,
         (1, 0),

@@ -36,16 +36,18 @@ use std::time::Duration;
 use cluster::ClockReading;
 use cluster::monitoring::WEBHOOK_FILE_NAME;
 use cluster::status_errors::{ReportedStatusError, StatusErrorKind};
-use serde_derive::Serialize;
+use serde_derive::{Deserialize, Serialize};
 use sys::time::MonotonicTime;
 
 use crate::events::MonitoringEvent;
 use crate::gossip::PeerStatusChange;
 use crate::history::{MetricHistory, TimeSeriesKey};
+use crate::query::MetricSampleValue;
 use built_in::{BuiltInAlertChecks, ScanResultsForAlerts};
 use config::{AlertSeverity, AlertsConfig};
 use heartbeat::HeartbeatSender;
 use notifier::AlertNotifier;
+pub use notifier::{AlertReceiverStatus, TestAlertStatus};
 pub use rules::UnmatchedAlertRule;
 use silences::SilenceStore;
 use unreachable_nodes::UnreachableNodeAlerts;
@@ -59,7 +61,7 @@ const EXITED_PROGRAM_RETENTION: Duration = Duration::from_secs(86_400);
 type AlertId = (String, TimeSeriesKey);
 
 /// A problem detected by an alert rule or a built-in check.
-#[derive(Debug, Clone, PartialEq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct MonitoringAlert {
     /// Name of the rule that raised the alert.
     pub rule: String,
@@ -68,6 +70,7 @@ pub struct MonitoringAlert {
     pub severity: AlertSeverity,
     /// The measured value. Depending on the rule, this is an absolute value, a rate per second or a
     /// percentage.
+    #[serde(deserialize_with = "null_as_nan")]
     pub value: f64,
     /// A human-readable description of the problem.
     pub text: String,
@@ -98,6 +101,11 @@ pub struct MonitoringAlert {
     /// The waits of the application's instances when the alert fired. They are appended to `text`.
     #[serde(skip)]
     states: Option<String>,
+}
+
+/// JSON has only null for a number that is not finite.
+fn null_as_nan<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<f64, D::Error> {
+    serde::Deserialize::deserialize(deserializer).map(MetricSampleValue::to_f64)
 }
 
 impl MonitoringAlert {
@@ -141,7 +149,7 @@ impl MonitoringAlert {
         }
     }
 
-    fn is_about_unreachable_node(&self) -> bool {
+    pub fn is_about_unreachable_node(&self) -> bool {
         self.is_built_in && self.rule == built_in::NODE_UNREACHABLE
     }
 

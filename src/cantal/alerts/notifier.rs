@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
-use serde_derive::Serialize;
+use serde_derive::{Deserialize, Serialize};
 use sys::time::{MonotonicTime, UnixTime};
 
 use super::{AlertId, MonitoringAlert, webhook};
@@ -59,24 +59,24 @@ pub struct AlertNotification {
 }
 
 /// The progress of the latest test alert, as the API reports it.
-#[derive(Debug, Default, Serialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct TestAlertStatus {
     /// The start time, by which a client recognizes its own test.
     pub id: UnixTime,
     /// The number of receivers that have no result yet.
     pub pending: usize,
     /// The error of each finished receiver, or `None` if the delivery succeeded.
-    results: BTreeMap<&'static str, Option<String>>,
+    pub results: BTreeMap<String, Option<String>>,
 }
 
 /// The delivery status of a receiver, as the API reports it.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, Deserialize)]
 pub struct AlertReceiverStatus {
-    pub name: &'static str,
+    pub name: String,
     /// The reason why the latest attempt failed.
     pub error: Option<String>,
     /// The number of notifications that await delivery.
-    pending: usize,
+    pub pending: usize,
 }
 
 /// One notification for one receiver.
@@ -207,7 +207,7 @@ impl AlertNotifier {
 
     pub fn status(&self, receiver: &AlertReceiver) -> AlertReceiverStatus {
         AlertReceiverStatus {
-            name: receiver.name(),
+            name: receiver.name().into(),
             error: self.errors.get(receiver.name()).cloned(),
             pending: self.pending(receiver.name()).count(),
         }
@@ -264,7 +264,7 @@ impl AlertNotifier {
         let receiver = delivery.receiver.name();
         if delivery.is_test {
             self.test.pending = self.test.pending.saturating_sub(1);
-            self.test.results.insert(receiver, result.clone().err());
+            self.test.results.insert(receiver.into(), result.clone().err());
         }
         let Err(reason) = result else {
             self.errors.remove(receiver);

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use cluster::ClockReading;
 use common::config::suggest::closest;
-use serde_derive::Serialize;
+use serde_derive::{Deserialize, Serialize};
 use sys::time::UnixTime;
 
 use super::config::AlertRule;
@@ -27,7 +27,7 @@ const MAX_RESOLVE_DELAY: Duration = Duration::from_secs(300);
 const MIN_MISSING_DURATION: Duration = Duration::from_secs(20);
 
 /// An alert rule that matches no series in the history.
-#[derive(Debug, PartialEq, Eq, Serialize)]
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UnmatchedAlertRule {
     pub rule: String,
     /// An explanation of why no series matches.

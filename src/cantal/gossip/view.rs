@@ -1,10 +1,11 @@
 //! The representation of peers in the response to `/v2/peers`.
 
+use std::borrow::Cow;
 use std::net::SocketAddr;
 
 use cluster::ClockReading;
 use cluster::MachineId;
-use serde_derive::Serialize;
+use serde_derive::{Deserialize, Serialize};
 use sys::time::{MonotonicTime, UnixTime, millis};
 
 use super::GossipStateMachine;
@@ -12,7 +13,7 @@ use super::packet::GossipStatusReport;
 use super::peers::{GossipPeer, RoundTripSample};
 
 /// A peer as the HTTP API reports it. All times are converted with this node's current clock.
-#[derive(Debug, Clone, PartialEq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct GossipPeerJson<'a> {
     pub id: MachineId,
     /// The time at which this node first learned of the peer.
@@ -20,7 +21,7 @@ pub struct GossipPeerJson<'a> {
     /// The address that this node currently uses for the peer.
     pub primary_addr: Option<SocketAddr>,
     /// All known addresses of the peer.
-    pub addresses: &'a [SocketAddr],
+    pub addresses: Cow<'a, [SocketAddr]>,
     /// The peer's host name according to its kernel.
     pub hostname: &'a str,
     /// The host name under which web browsers can reach the peer.
@@ -47,7 +48,7 @@ pub struct GossipPeerJson<'a> {
 }
 
 /// A peer's gossip status report as the HTTP API shows it.
-#[derive(Debug, Clone, Copy, PartialEq, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub struct GossipStatusReportJson {
     pub peers: u32,
 }
@@ -86,7 +87,7 @@ fn peer_view(id: MachineId, peer: &GossipPeer, now: ClockReading) -> GossipPeerJ
         id,
         known_since: now.to_wall_time(peer.known_since),
         primary_addr: peer.primary,
-        addresses: &peer.addresses,
+        addresses: Cow::Borrowed(&peer.addresses),
         hostname: &peer.host,
         name: &peer.name,
         is_alive: peer.is_alive(now.monotonic),

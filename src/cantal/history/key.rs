@@ -3,6 +3,7 @@
 //! Keys are compared, hashed and sent in canonical form: a CBOR map from string to string, with label names
 //! sorted bytewise. A key without labels is encoded as zero bytes.
 
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use minicbor::{Decoder, Encoder};
@@ -74,6 +75,14 @@ fn take_string<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
 impl serde::Serialize for TimeSeriesKey {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_map(self.pairs())
+    }
+}
+
+impl<'de> serde::Deserialize<'de> for TimeSeriesKey {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<TimeSeriesKey, D::Error> {
+        let labels = BTreeMap::<String, String>::deserialize(deserializer)?;
+        let pairs = labels.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+        Ok(TimeSeriesKey::new(&Vec::from_iter(pairs)))
     }
 }
 

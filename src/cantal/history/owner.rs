@@ -8,7 +8,7 @@
 //! program's value. In JSON results, `key` has the stored labels and `owner` has the derived ones. The instance of
 //! a one-off command is `cmd.NAME.PID`. Jobs and commands have no release.
 
-use serde_derive::Serialize;
+use serde_derive::{Deserialize, Serialize};
 
 use super::TimeSeriesKey;
 
@@ -16,7 +16,7 @@ pub const RELEASE_LABEL: &str = "release";
 const DERIVED_LABELS: [&str; 4] = ["application", "service", "instance", RELEASE_LABEL];
 
 /// The derived labels of a series. `Text` is `&str` or `String`.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SeriesOwner<Text> {
     /// The lithos sandbox.
     pub application: Text,

@@ -14,13 +14,15 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-use serde_derive::Serialize;
+use serde_derive::{Deserialize, Serialize};
 
 pub use budget::MetricQueryBudget;
 use cluster::ClockReading;
 pub use descriptions::{describe, described_metrics, is_byte_metric};
 pub use names::list_metrics;
-pub use rule::ParsedMetricQuery;
+pub use rule::{
+    ParsedMetricQuery, QueriedMetricDataset, QuerySampleSelector, SeriesLabelFilter, SeriesTransformFunction,
+};
 use sys::time::UnixTime;
 
 use crate::history::{
@@ -29,7 +31,6 @@ use crate::history::{
     label_values,
 };
 use releases::release_of;
-use rule::{QueriedMetricDataset, QuerySampleSelector, SeriesTransformFunction};
 
 /// The numeric value of one sample. It is serialized as a plain JSON number.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
@@ -45,7 +46,7 @@ pub enum MetricSampleValue {
 
 /// One series in a query result. Its samples are ordered newest first and aligned with the timestamps of the
 /// result. A recently created series has fewer samples than there are timestamps.
-#[derive(Debug, PartialEq, Serialize)]
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
 pub struct QueryResultSeries {
     /// Labels of the series. If the series is a sum of other series, the labels by which they were grouped.
     pub key: TimeSeriesKey,
@@ -56,7 +57,7 @@ pub struct QueryResultSeries {
 }
 
 /// The latest value of a series, or its change over a period.
-#[derive(Debug, PartialEq, Serialize)]
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
 pub struct LatestSeriesValue {
     /// Labels of the series.
     pub key: TimeSeriesKey,
@@ -74,7 +75,7 @@ pub struct LatestSeriesValue {
 
 /// The latest value of a state metric. A state metric is a string in which an application reports its current
 /// activity.
-#[derive(Debug, PartialEq, Serialize)]
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
 pub struct LatestStateMetricValue {
     /// Labels that identify the state metric and its process.
     pub key: TimeSeriesKey,
@@ -89,7 +90,7 @@ pub struct LatestStateMetricValue {
 }
 
 /// The result of one metric query.
-#[derive(Debug, PartialEq, Serialize)]
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum MetricQueryResult {
     /// Sample history of the matching series.
@@ -111,6 +112,41 @@ pub enum MetricQueryResult {
         /// The states, in unspecified order.
         states: Vec<LatestStateMetricValue>,
     },
+}
+
+/// The body of a `/v2/query` request. The agent reads each rule with [`ParsedMetricQuery::parse`].
+#[derive(Serialize, Deserialize)]
+pub struct QueryRequest<Rule> {
+    pub rules: BTreeMap<String, Rule>,
+}
+
+/// The body of a `/v2/query` response, with the result of each rule.
+#[derive(Serialize, Deserialize)]
+pub struct QueryResponse<Results = BTreeMap<String, MetricQueryResult>> {
+    pub values: Results,
+}
+
+impl<'de> serde::Deserialize<'de> for MetricSampleValue {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<MetricSampleValue, D::Error> {
+        // A value that is not finite was serialized as null.
+        let Some(number) = Option::<serde_json::Number>::deserialize(deserializer)? else {
+            return Ok(MetricSampleValue::Float(f64::NAN));
+        };
+        Ok(match (number.as_u64(), number.as_i64()) {
+            (Some(count), _) => MetricSampleValue::Counter(count),
+            (None, Some(level)) => MetricSampleValue::Integer(level),
+            (None, None) => MetricSampleValue::Float(number.as_f64().unwrap_or(f64::NAN)),
+        })
+    }
+}
+
+impl MetricQueryResult {
+    pub fn series(&self) -> &[QueryResultSeries] {
+        match self {
+            MetricQueryResult::Series { series, .. } => series,
+            _ => &[],
+        }
+    }
 }
 
 impl MetricSampleValue {

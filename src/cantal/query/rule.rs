@@ -1,4 +1,4 @@
-//! Parses the JSON query language for the metric history. Enum values are written as arrays: `["Name",
+//! Reads and writes the JSON query language for the metric history. Enum values are written as arrays: `["Name",
 //! argument, …]`.
 //!
 //! ```json
@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use regex::{Regex, RegexBuilder};
 use serde_json::{Value as Json, json};
+use sys::time::millis;
 
 use super::MetricQueryBudget;
 use crate::history::{GaugeBucketStatistic, TimeSeriesKey, label_values};
@@ -20,7 +21,7 @@ use crate::history::{GaugeBucketStatistic, TimeSeriesKey, label_values};
 const MAX_REGEX_BYTES: usize = 1 << 20;
 
 /// A parsed query against the metric history.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct ParsedMetricQuery {
     /// The data set to query.
     pub source: QueriedMetricDataset,
@@ -45,9 +46,20 @@ pub enum QueriedMetricDataset {
     Month(GaugeBucketStatistic),
 }
 
+const SOURCES: [(&str, QueriedMetricDataset); 8] = [
+    ("Fine", QueriedMetricDataset::Fine),
+    ("Tip", QueriedMetricDataset::States),
+    ("Day", QueriedMetricDataset::Day(GaugeBucketStatistic::Mean)),
+    ("DayMin", QueriedMetricDataset::Day(GaugeBucketStatistic::Min)),
+    ("DayMax", QueriedMetricDataset::Day(GaugeBucketStatistic::Max)),
+    ("Month", QueriedMetricDataset::Month(GaugeBucketStatistic::Mean)),
+    ("MonthMin", QueriedMetricDataset::Month(GaugeBucketStatistic::Min)),
+    ("MonthMax", QueriedMetricDataset::Month(GaugeBucketStatistic::Max)),
+];
+
 /// A filter that selects time series by their labels. If a series lacks a label, every comparison with that
 /// label is false, even `NotEq`.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub enum SeriesLabelFilter {
     Eq(String, String),
     NotEq(String, String),
@@ -87,23 +99,13 @@ impl ParsedMetricQuery {
     /// Parses a query from JSON. The error message describes the invalid part.
     pub fn parse(json: &Json, budget: &MetricQueryBudget) -> Result<ParsedMetricQuery, String> {
         let series = json.get("series").ok_or("\"series\" is missing")?;
-        let source = match series.get("source").and_then(Json::as_str) {
-            Some("Fine") => QueriedMetricDataset::Fine,
-            Some("Tip") => QueriedMetricDataset::States,
-            Some("Day") => QueriedMetricDataset::Day(GaugeBucketStatistic::Mean),
-            Some("DayMin") => QueriedMetricDataset::Day(GaugeBucketStatistic::Min),
-            Some("DayMax") => QueriedMetricDataset::Day(GaugeBucketStatistic::Max),
-            Some("Month") => QueriedMetricDataset::Month(GaugeBucketStatistic::Mean),
-            Some("MonthMin") => QueriedMetricDataset::Month(GaugeBucketStatistic::Min),
-            Some("MonthMax") => QueriedMetricDataset::Month(GaugeBucketStatistic::Max),
-            _ => {
-                return Err(
-                    "\"source\" must be \"Fine\" (numbers), \"Tip\" (states), \"Day\", \"DayMin\", \"DayMax\", \
-                     \"Month\", \"MonthMin\" or \"MonthMax\""
-                        .into(),
-                );
-            }
-        };
+        let source = SOURCES
+            .iter()
+            .find(|(name, _)| series.get("source").is_some_and(|source| source == name));
+        let &(_, source) = source.ok_or(
+            "\"source\" must be \"Fine\" (numbers), \"Tip\" (states), \"Day\", \"DayMin\", \"DayMax\", \
+             \"Month\", \"MonthMin\" or \"MonthMax\"",
+        )?;
         let functions = json.get("functions").and_then(Json::as_array);
         Ok(ParsedMetricQuery {
             source,
@@ -118,6 +120,24 @@ impl ParsedMetricQuery {
                 .map(parse_function)
                 .collect::<Result<_, _>>()?,
         })
+    }
+
+    /// Returns the JSON that [`Self::parse`] reads.
+    pub fn to_json(&self) -> Json {
+        let source = SOURCES.iter().find(|(_, source)| *source == self.source);
+        let extract = match self.extract {
+            QuerySampleSelector::Latest => json!(["Tip"]),
+            QuerySampleSelector::Difference(samples) => json!(["DiffToAtMost", samples]),
+            QuerySampleSelector::Samples(samples) => json!(["HistoryByNum", samples]),
+            QuerySampleSelector::Time(span) => json!(["HistoryByTime", millis(span)]),
+        };
+        let functions = self.functions.iter().map(|function| match function {
+            SeriesTransformFunction::Derivative => json!(["NonNegativeDerivative"]),
+            SeriesTransformFunction::Sum => json!(["Sum", "Ignore"]),
+            SeriesTransformFunction::SumBy(label, total) => json!(["SumBy", label, "Ignore", total]),
+        });
+        let series = json!({"source": source.map(|(name, _)| name), "condition": self.condition.to_json()});
+        json!({"series": series, "extract": extract, "functions": Json::from_iter(functions)})
     }
 }
 
@@ -155,24 +175,8 @@ fn parse_condition(json: &Json, budget: &MetricQueryBudget) -> Result<SeriesLabe
         ("Eq", 2) => SeriesLabelFilter::Eq(text(0)?, text(1)?),
         ("NotEq", 2) => SeriesLabelFilter::NotEq(text(0)?, text(1)?),
         ("RegexLike", 2) => {
-            let expression = text(1)?;
             budget.check_deadline()?;
-            let built = RegexBuilder::new(&expression).size_limit(MAX_REGEX_BYTES).build();
-            let invalid_regex = |e: regex::Error| {
-                // Use only the last line of the regex error, because the earlier lines repeat the regular
-                // expression.
-                let reason = e.to_string();
-                let reason = reason
-                    .lines()
-                    .last()
-                    .unwrap_or_default()
-                    .trim_start_matches("error: ");
-                format!(
-                    "{} is not a valid regular expression: {reason}",
-                    truncate_json(&json!(expression))
-                )
-            };
-            SeriesLabelFilter::Matches(text(0)?, built.map_err(invalid_regex)?)
+            SeriesLabelFilter::regex(text(0)?, &text(1)?)?
         }
         ("Has", 1) => SeriesLabelFilter::Has(text(0)?),
         ("And", 2) => SeriesLabelFilter::And(Box::new([part(0)?, part(1)?])),
@@ -213,6 +217,37 @@ fn parse_function(json: &Json) -> Result<SeriesTransformFunction, String> {
 }
 
 impl SeriesLabelFilter {
+    pub fn regex(label: String, expression: &str) -> Result<SeriesLabelFilter, String> {
+        match RegexBuilder::new(expression).size_limit(MAX_REGEX_BYTES).build() {
+            Ok(regex) => Ok(SeriesLabelFilter::Matches(label, regex)),
+            Err(error) => {
+                // The earlier lines of the error repeat the regular expression.
+                let error = error.to_string();
+                let reason = error
+                    .lines()
+                    .last()
+                    .unwrap_or_default()
+                    .trim_start_matches("error: ");
+                Err(format!(
+                    "{} is not a valid regular expression: {reason}",
+                    truncate_json(&json!(expression))
+                ))
+            }
+        }
+    }
+
+    fn to_json(&self) -> Json {
+        match self {
+            Self::Eq(name, value) => json!(["Eq", name, value]),
+            Self::NotEq(name, value) => json!(["NotEq", name, value]),
+            Self::Matches(name, regex) => json!(["RegexLike", name, regex.as_str()]),
+            Self::Has(name) => json!(["Has", name]),
+            Self::And(parts) => json!(["And", parts[0].to_json(), parts[1].to_json()]),
+            Self::Or(parts) => json!(["Or", parts[0].to_json(), parts[1].to_json()]),
+            Self::Not(part) => json!(["Not", part.to_json()]),
+        }
+    }
+
     /// Returns the worst-case cost of evaluating the condition, in units of one string comparison.
     pub fn cost(&self) -> usize {
         match self {
@@ -266,12 +301,33 @@ mod tests {
             (json!(["And", ["Has", "pid"], ["Has", "cgroup"]]), false),
             (json!(["Or", ["Has", "pid"], ["Has", "cgroup"]]), true),
         ] {
+            let condition = parse_condition(&json, &MetricQueryBudget::new()).unwrap();
+            assert_eq!(condition.matches(&key, None), expected, "{json}");
+            assert_eq!(condition.to_json(), json);
+        }
+    }
+
+    #[test]
+    fn a_query_is_written_as_it_was_read() {
+        let functions = json!([
+            ["NonNegativeDerivative"],
+            ["Sum", "Ignore"],
+            ["SumBy", "pid", "Ignore", true]
+        ]);
+        let extracts = json!([
+            ["Tip"],
+            ["DiffToAtMost", 2],
+            ["HistoryByNum", 3],
+            ["HistoryByTime", 4]
+        ]);
+        for ((source, _), extract) in SOURCES.iter().zip(extracts.as_array().unwrap().iter().cycle()) {
+            let series = json!({"source": source, "condition": ["Has", "pid"]});
+            let json = json!({"series": series, "extract": extract, "functions": functions});
             assert_eq!(
-                parse_condition(&json, &MetricQueryBudget::new())
+                ParsedMetricQuery::parse(&json, &MetricQueryBudget::new())
                     .unwrap()
-                    .matches(&key, None),
-                expected,
-                "{json}"
+                    .to_json(),
+                json
             );
         }
     }

@@ -4,20 +4,19 @@ use std::collections::BTreeMap;
 
 use common::cli::output::print_stderr;
 use common::cli::units;
-use serde_json::{Value as Json, json};
 use sys::calendar::UtcDateTime;
+use sys::time::UnixTime;
 
 use super::chart::sanitize_text;
-use super::client::CantalAgentClient;
-use super::{NAGIOS_EXIT_UNKNOWN, format_labels, json_array, json_line, print_output, value_formatter};
-
-pub(super) fn field(object: &Json, name: &str) -> String {
-    sanitize_text(object[name].as_str().unwrap_or_default())
-}
-
-fn format_time(millis: &Json) -> UtcDateTime {
-    UtcDateTime::from_seconds(millis.as_i64().unwrap_or_default() / 1000)
-}
+use super::client::{CantalAgentClient, decode};
+use super::flags::SilenceOptions;
+use super::{NAGIOS_EXIT_UNKNOWN, format_labels, format_value, json_line, print_output};
+use crate::alert_requests::{
+    AlertsResponse, CancelSilenceRequest, CreateSilenceRequest, ReportedAlert, SilenceResponse,
+};
+use crate::alerts::config::AlertSeverity;
+use crate::alerts::silences::AlertSilence;
+use crate::fan_out::{ClusterResponse, NodeOutcome};
 
 /// Prints a summary line with the highest severity of the alerts that are not silenced, followed by the
 /// details. Returns the exit code that a Nagios plugin would use for that severity.
@@ -27,48 +26,53 @@ pub fn list(agent: &CantalAgentClient, whole_cluster: bool, as_json: bool) -> Re
     } else {
         "/v2/alerts"
     })?;
-    let (mut reports, mut unknown) = (Vec::new(), Vec::new());
-    if !whole_cluster {
-        reports.push((String::new(), &response));
-    }
-    for node in response["machines"]
-        .as_object()
-        .into_iter()
-        .flat_map(|nodes| nodes.values())
-    {
-        let prefix = format!("{}: ", field(node, "name"));
-        match node.get("values") {
-            Some(report) => reports.push((prefix, report)),
-            None => unknown.push(format!("{prefix}unknown: {}", field(node, "error"))),
+    let mut reports: Vec<(String, AlertsResponse)> = Vec::new();
+    let mut unknown = Vec::new();
+    let scope = if whole_cluster {
+        let nodes = decode::<ClusterResponse>(&response)?.machines;
+        for node in nodes.values() {
+            let prefix = format!("{}: ", sanitize_text(&node.name));
+            let report = match &node.outcome {
+                NodeOutcome::Values(report) => decode(report),
+                NodeOutcome::Error(reason) => Err(reason.clone()),
+            };
+            match report {
+                Ok(report) => reports.push((prefix, report)),
+                Err(reason) => unknown.push(format!("{prefix}unknown: {}", sanitize_text(&reason))),
+            }
         }
-    }
+        format!("{} nodes", nodes.len())
+    } else {
+        let report: AlertsResponse = decode(&response)?;
+        let scope = format!("{} rules", report.rules);
+        reports.push((String::new(), report));
+        scope
+    };
     reports.sort_by(|a, b| a.0.cmp(&b.0));
     let (mut lines, mut silences, mut severities) = (Vec::new(), BTreeMap::new(), Vec::new());
     for (prefix, report) in &reports {
-        for alert in json_array(report, "alerts") {
+        for entry in &report.alerts {
             // Every node raises the alert about an unreachable node.
-            let is_shared = alert["is_built_in"] == true && alert["rule"] == "machine-silent";
-            let line = format!("{}{}", if is_shared { "" } else { prefix }, describe_alert(alert));
+            let is_shared = entry.alert.is_about_unreachable_node();
+            let line = format!("{}{}", if is_shared { "" } else { prefix }, describe_alert(entry));
             if is_shared && lines.contains(&line) {
                 continue;
             }
             lines.push(line);
-            severities.extend(alert["silenced_until"].is_null().then_some(&alert["severity"]));
+            if entry.silenced_until.is_none() {
+                severities.push(entry.alert.severity);
+            }
         }
         lines.extend(describe_problems(report).map(|line| format!("{prefix}{line}")));
-        for silence in json_array(report, "silences") {
-            silences.insert(field(silence, "id"), describe_silence(silence, &report["time"]));
+        for silence in &report.silences {
+            silences.insert(&silence.id, describe_silence(silence, Some(report.time)));
         }
     }
     let (exit, status) = match (severities.is_empty(), unknown.is_empty()) {
-        _ if severities.iter().any(|severity| **severity == "critical") => (2, "CRITICAL"),
+        _ if severities.contains(&AlertSeverity::Critical) => (2, "CRITICAL"),
         (false, _) => (1, "WARNING"),
         (true, false) => (NAGIOS_EXIT_UNKNOWN, "UNKNOWN"),
         (true, true) => (0, "OK"),
-    };
-    let scope = match response.get("rules") {
-        Some(count) => format!("{count} rules"),
-        None => format!("{} nodes", reports.len() + unknown.len()),
     };
     lines.insert(
         0,
@@ -83,99 +87,98 @@ pub fn list(agent: &CantalAgentClient, whole_cluster: bool, as_json: bool) -> Re
     .map(|_| exit)
 }
 
-fn describe_alert(alert: &Json) -> String {
-    let state = if alert["silenced_until"].is_null() {
-        field(alert, "severity")
-    } else {
-        "silenced".into()
-    };
-    let rule = field(alert, "rule");
-    if alert["is_built_in"] == true || alert["is_missing"] == true {
-        return format!("{state}: {rule}: {}", field(alert, "text"));
+fn describe_alert(entry: &ReportedAlert) -> String {
+    let alert = &entry.alert;
+    let state = entry
+        .silenced_until
+        .map_or(alert.severity.as_str(), |_| "silenced");
+    let rule = sanitize_text(&alert.rule);
+    if alert.is_built_in || alert.is_missing {
+        return format!("{state}: {rule}: {}", sanitize_text(&alert.text));
     }
-    let value = alert["value"]
-        .as_f64()
-        .map_or("-".into(), value_formatter(&alert["key"]));
-    format!("{state}: {rule}: {value}, {}", format_labels(&alert["key"]))
+    let value = format_value(&alert.key, Some(alert.value));
+    format!("{state}: {rule}: {value}, {}", format_labels(alert.key.pairs()))
 }
 
 /// Describes the rules that cannot fire and the receivers that fail on one node.
-fn describe_problems(report: &Json) -> impl Iterator<Item = String> + '_ {
-    let describe_rule =
-        |entry: &Json| format!("unmatched: {}: {}", field(entry, "rule"), field(entry, "text"));
-    let describe_receiver = |receiver: &Json| {
-        let (name, error) = (field(receiver, "name"), field(receiver, "error"));
-        format!(
-            "delivery failed: {name}: {error} ({} pending)",
-            receiver["pending"]
-        )
-    };
-    let failing = json_array(report, "receivers")
+fn describe_problems(report: &AlertsResponse) -> impl Iterator<Item = String> {
+    let unmatched = report
+        .unmatched
         .iter()
-        .filter(|receiver| receiver["error"].is_string());
-    json_array(report, "unmatched")
-        .iter()
-        .map(describe_rule)
-        .chain(failing.map(describe_receiver))
+        .map(|entry| format!("unmatched: {}: {}", entry.rule, entry.text));
+    let failing = report.receivers.iter().filter_map(|receiver| {
+        let error = receiver.error.as_ref()?;
+        Some(format!(
+            "delivery failed: {}: {error} ({} pending)",
+            receiver.name, receiver.pending
+        ))
+    });
+    unmatched.chain(failing).map(|line| sanitize_text(&line))
 }
 
-/// `now` is the agent's time, or null to omit the remaining time.
-fn describe_silence(silence: &Json, now: &Json) -> String {
-    let labels = format_labels(&silence["matchers"]);
+/// `now` is the agent's time, or `None` to omit the remaining time.
+fn describe_silence(silence: &AlertSilence, now: Option<UnixTime>) -> String {
+    let labels = format_labels(silence.matchers.iter().map(|(name, value)| (&**name, &**value)));
     let labels = if labels.is_empty() { "all alerts" } else { &labels };
-    let mut text = format!(
-        "silence {}: {labels} until {}",
-        field(silence, "id"),
-        format_time(&silence["until"])
-    );
-    if let (Some(until), Some(now)) = (silence["until"].as_u64(), now.as_u64()) {
-        text += &format!(" ({} left)", units::seconds(until.saturating_sub(now) / 1000));
+    let until = UtcDateTime::from_seconds(silence.until.as_secs() as i64);
+    let mut text = format!("silence {}: {labels} until {until}", sanitize_text(&silence.id));
+    if let Some(now) = now {
+        text += &format!(
+            " ({} left)",
+            units::seconds(silence.until.duration_since(now).as_secs())
+        );
     }
-    match field(silence, "comment").as_str() {
+    match sanitize_text(&silence.comment).as_str() {
         "" => text,
         comment => format!("{text}: {comment}"),
     }
 }
 
-pub fn silence(
-    agent: &CantalAgentClient,
-    duration: &str,
-    labels: &[String],
-    comment: &str,
-) -> Result<i32, String> {
+pub fn silence(options: SilenceOptions) -> Result<i32, String> {
+    let agent = options.agent.client()?;
     let mut matchers = BTreeMap::new();
-    for label in labels {
+    for label in &options.labels {
         let invalid = || format!("{label}: expected NAME=VALUE, such as rule=disk-full or node=beta");
         let (name, value) = label
             .split_once('=')
             .filter(|(name, _)| !name.is_empty())
             .ok_or_else(invalid)?;
-        if matchers.insert(name, value).is_some() {
+        if matchers.insert(name.into(), value.into()).is_some() {
             return Err(format!(
                 "{name} is given twice; create one silence for each value"
             ));
         }
     }
-    let body = json!({ "duration": duration, "matchers": matchers, "comment": comment });
-    let response = agent.post("/v2/silences", &body)?;
-    print_output(&format!(
-        "{}\n",
-        describe_silence(&response["silences"][0], &Json::Null)
-    ))?;
-    if let Some(warning) = response["warning"].as_str() {
+    let request = CreateSilenceRequest {
+        duration: options.duration,
+        matchers,
+        comment: options.comment,
+    };
+    let response: SilenceResponse = decode(&agent.post("/v2/silences", &request)?)?;
+    for silence in &response.silences {
+        print_output(&format!("{}\n", describe_silence(silence, None)))?;
+    }
+    if let Some(warning) = &response.warning {
         print_stderr(&format!("Warning: {warning}\n"));
     }
     check_confirmations(&response)
 }
 
-pub fn unsilence(agent: &CantalAgentClient, id: &str) -> Result<i32, String> {
-    check_confirmations(&agent.post("/v2/silences/cancel", &json!({ "id": id }))?)
+pub fn unsilence(agent: &CantalAgentClient, id: String) -> Result<i32, String> {
+    check_confirmations(&decode(
+        &agent.post("/v2/silences/cancel", &CancelSilenceRequest { id })?,
+    )?)
 }
 
 /// Fails if a live node has not confirmed a change of a silence.
-fn check_confirmations(response: &Json) -> Result<i32, String> {
-    let describe = |node: &Json| format!("\n  {}: {}", field(node, "name"), field(node, "error"));
-    match String::from_iter(json_array(response, "unconfirmed").iter().map(describe)).as_str() {
+fn check_confirmations(response: &SilenceResponse) -> Result<i32, String> {
+    let mut nodes = String::new();
+    for node in &response.unconfirmed {
+        if let NodeOutcome::Error(reason) = &node.outcome {
+            nodes += &format!("\n  {}: {}", sanitize_text(&node.name), sanitize_text(reason));
+        }
+    }
+    match nodes.as_str() {
         "" => Ok(0),
         nodes => Err(format!(
             "these nodes have not confirmed the change; the other nodes keep sending it:{nodes}"

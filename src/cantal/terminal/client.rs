@@ -1,15 +1,23 @@
 //! A blocking HTTP client for the API of a cantal agent.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use cluster::api_client::{DaemonApiClient, DaemonApiError};
 use cluster::{ClusterSecretKey, auth, read_access};
-use serde_json::Value as Json;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value as Json, json};
 use sys::time::UnixTime;
+
+use super::flags::{AgentOptions, ViewOptions};
+use crate::query::{MetricQueryResult, ParsedMetricQuery, QueryRequest, QueryResponse};
 
 /// Timeout for a request to the agent, long enough for history queries.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+
+const MISSING_KEY: &str =
+    "no cluster key is available in /etc/orchestration.key; specify one with --cluster-key FILE";
 
 /// A blocking HTTP client for one cantal agent.
 #[derive(Clone)]
@@ -18,16 +26,24 @@ pub struct CantalAgentClient {
     key: Option<ClusterSecretKey>,
 }
 
+impl AgentOptions {
+    pub fn client(&self) -> Result<CantalAgentClient, String> {
+        CantalAgentClient::new(&self.address, self.key_file.as_deref())
+    }
+}
+
+impl ViewOptions {
+    pub fn client(&self) -> Result<CantalAgentClient, String> {
+        CantalAgentClient::new(&self.address, self.key_file.as_deref())
+    }
+}
+
 impl CantalAgentClient {
-    /// Creates a client for `address`, or for the local agent by default. `key` is the path of the cluster
-    /// key file. Errors are user-facing messages.
-    pub fn new(address: Option<&str>, key: Option<&str>) -> Result<CantalAgentClient, String> {
-        let text = address.unwrap_or("127.0.0.1:22682");
-        let invalid_address =
-            |_| format!("--agent {text}: expected an IP address and port, such as 10.1.0.2:22682");
-        let address = text.parse().map_err(invalid_address)?;
-        let key = ClusterSecretKey::load(key)?;
-        Ok(CantalAgentClient { address, key })
+    fn new(address: &str, key_file: Option<&str>) -> Result<CantalAgentClient, String> {
+        Ok(CantalAgentClient {
+            address: parse_address(address).map_err(|e| format!("--agent {e}"))?,
+            key: ClusterSecretKey::load(key_file)?,
+        })
     }
 
     /// Returns a client for another agent with the same cluster key.
@@ -44,35 +60,59 @@ impl CantalAgentClient {
     }
 
     /// Sends a POST request with a JSON body and returns the JSON response.
-    pub fn post(&self, path: &str, body: &Json) -> Result<Json, String> {
+    pub fn post(&self, path: &str, body: &impl Serialize) -> Result<Json, String> {
         self.remote()?
-            .post(self.address, path, body)
+            .post(self.address, path, &json!(body))
             .map_err(explain_error)
+    }
+
+    /// Returns the result of each query under its name.
+    pub fn query(
+        &self,
+        queries: &[(&str, &ParsedMetricQuery)],
+    ) -> Result<BTreeMap<String, MetricQueryResult>, String> {
+        let rules = queries
+            .iter()
+            .map(|(name, query)| (name.to_string(), query.to_json()));
+        let response = self.post(
+            "/v2/query",
+            &QueryRequest {
+                rules: rules.collect(),
+            },
+        )?;
+        Ok(decode::<QueryResponse>(&response)?.values)
     }
 
     /// Returns a login URL that authorizes a browser to make changes. Fails if no cluster key is available.
     pub fn login_url(&self) -> Result<String, String> {
-        Ok(auth::login_url(
-            self.required_key()?,
-            self.address,
-            UnixTime::now(),
-        ))
-    }
-
-    /// Returns the token with which Prometheus and other clients read from a cluster that requires a login.
-    pub fn read_token(&self) -> Result<String, String> {
-        Ok(read_access::read_token(self.required_key()?))
-    }
-
-    fn required_key(&self) -> Result<&ClusterSecretKey, &'static str> {
-        let message =
-            "no cluster key is available in /etc/orchestration.key; specify one with --cluster-key FILE";
-        self.key.as_ref().ok_or(message)
+        let key = self.key.as_ref().ok_or(MISSING_KEY)?;
+        Ok(auth::login_url(key, self.address, UnixTime::now()))
     }
 
     fn remote(&self) -> Result<DaemonApiClient, String> {
         DaemonApiClient::new(self.key.clone(), REQUEST_TIMEOUT)
     }
+}
+
+pub fn parse_address(text: &str) -> Result<SocketAddr, String> {
+    text.parse()
+        .map_err(|_| format!("{text}: expected an IP address and port, such as 10.1.0.2:22682"))
+}
+
+/// Returns the token with which Prometheus and other clients read from a cluster that requires a login.
+pub fn read_token(key_file: Option<&str>) -> Result<String, String> {
+    Ok(read_access::read_token(
+        &ClusterSecretKey::load(key_file)?.ok_or(MISSING_KEY)?,
+    ))
+}
+
+/// Converts a response to the type from which the agent has serialized it. `--json` prints the response itself.
+pub fn decode<'a, T: Deserialize<'a>>(response: &'a Json) -> Result<T, String> {
+    T::deserialize(response).map_err(|e| {
+        format!(
+            "cannot read the response: {e}; check that the address belongs to a cantal agent of this release"
+        )
+    })
 }
 
 /// Adds a hint to connection errors. Errors that the agent has returned are left unchanged.

@@ -4,13 +4,14 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use common::cli::output::print_stderr;
-use serde_json::{Value as Json, json};
+use serde_json::json;
 
-use super::alerts::field;
 use super::chart::sanitize_text;
-use super::client::CantalAgentClient;
-use super::{json_array, print_output};
-use crate::alerts::built_in::NODE_UNREACHABLE;
+use super::client::{CantalAgentClient, decode};
+use super::print_output;
+use crate::alert_requests::AlertsResponse;
+use crate::alerts::TestAlertStatus;
+use crate::api::{AgentStatusResponse, PeerListResponse};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const UNREACHABLE: &str = "cannot send a test alert, because the node is unreachable; start the node and its cantal, or remove it from the cluster";
@@ -53,50 +54,54 @@ struct ClusterNode {
 
 fn list_nodes(agent: &CantalAgentClient, required_nodes: &[String]) -> Result<Vec<ClusterNode>, String> {
     let mut unlisted = BTreeSet::from_iter(required_nodes.iter().cloned());
-    for alert in json_array(&agent.get("/v2/alerts")?, "alerts") {
-        if alert["is_built_in"] == true && alert["rule"] == NODE_UNREACHABLE {
-            unlisted.insert(field(&alert["key"], "machine"));
+    for entry in decode::<AlertsResponse>(&agent.get("/v2/alerts")?)?.alerts {
+        if entry.alert.is_about_unreachable_node() {
+            unlisted.extend(entry.alert.key.get("machine").map(sanitize_text));
         }
     }
     let mut nodes = Vec::new();
-    let mut add = |node: &Json, agent| {
-        let name = field(node, "name");
+    let mut add = |name: &str, hostname: &str, agent| {
+        let name = sanitize_text(name);
         unlisted.remove(&name);
-        unlisted.remove(&field(node, "hostname"));
+        unlisted.remove(&sanitize_text(hostname));
         nodes.push(ClusterNode { name, agent });
     };
-    add(&agent.get("/v2/status")?, Some(agent.clone()));
-    for peer in json_array(&agent.get("/v2/peers")?, "peers") {
-        match field(peer, "primary_addr").parse() {
-            Ok(address) if peer["is_alive"] == true => add(peer, Some(agent.for_peer(address))),
-            _ => add(peer, None),
-        }
+    let status = agent.get("/v2/status")?;
+    let status: AgentStatusResponse<'_> = decode(&status)?;
+    add(status.name, status.hostname, Some(agent.clone()));
+    for peer in decode::<PeerListResponse<'_>>(&agent.get("/v2/peers")?)?.peers {
+        let address = peer.primary_addr.filter(|_| peer.is_alive);
+        add(
+            peer.name,
+            peer.hostname,
+            address.map(|address| agent.for_peer(address)),
+        );
     }
     nodes.extend(unlisted.into_iter().map(|name| ClusterNode { name, agent: None }));
     nodes.sort_by(|a, b| a.name.cmp(&b.name));
     Ok(nodes)
 }
 
-fn start(agent: &CantalAgentClient) -> Result<Json, String> {
-    agent.post("/v2/alerts/test", &json!({}))
+fn start(agent: &CantalAgentClient) -> Result<TestAlertStatus, String> {
+    decode(&agent.post("/v2/alerts/test", &json!({}))?)
 }
 
 /// Waits for the end of `test`, prints a line for each receiver, and returns the exit code.
-fn report_results(agent: &CantalAgentClient, mut test: Json, prefix: &str) -> Result<i32, String> {
-    let id = test["id"].clone();
-    while test["pending"] != 0 {
+fn report_results(agent: &CantalAgentClient, mut test: TestAlertStatus, prefix: &str) -> Result<i32, String> {
+    let id = test.id;
+    while test.pending != 0 {
         std::thread::sleep(POLL_INTERVAL);
-        test = agent.get("/v2/alerts")?.get("test").cloned().unwrap_or_default();
-        if test["id"] != id {
+        test = decode::<AlertsResponse>(&agent.get("/v2/alerts")?)?.test;
+        if test.id != id {
             return Err(
                 "the result is unknown, because the agent restarted or began another test; try again".into(),
             );
         }
     }
     let mut exit = 0;
-    for (receiver, error) in test["results"].as_object().into_iter().flatten() {
+    for (receiver, error) in &test.results {
         let receiver = sanitize_text(receiver);
-        if let Some(reason) = error.as_str().map(sanitize_text) {
+        if let Some(reason) = error.as_deref().map(sanitize_text) {
             print_stderr(&format!(
                 "cantal: {prefix}cannot deliver the test alert to the {receiver}: {reason}\n"
             ));

@@ -5,72 +5,115 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use common::cli::columns::ColumnAlignment::{Left, Right};
 use common::cli::columns::aligned_table;
-use serde_json::{Value as Json, json};
+use serde_json::json;
 
 use super::chart::{format_bytes, sanitize_text, sparkline};
-use super::client::CantalAgentClient;
-use super::{json_array, series_values, terminal_size};
+use super::client::{CantalAgentClient, decode};
+use super::{json_line, series_values, terminal_size};
+use crate::api::{AgentStatusResponse, ProcessListResponse};
+use crate::query::SeriesTransformFunction::{self, Derivative, Sum, SumBy};
+use crate::query::{
+    MetricQueryResult, ParsedMetricQuery, QueriedMetricDataset, QueryResultSeries, QuerySampleSelector,
+    SeriesLabelFilter,
+};
+use crate::scan::{ExitedProcessCpuUsage, ProcessSnapshot};
 
 /// Number of samples in the CPU sparkline.
-const SPARKLINE_SAMPLES: u64 = 60;
+const SPARKLINE_SAMPLES: usize = 60;
 /// Number of samples over which CPU usage is averaged.
-const RATE_SAMPLES: u64 = 6;
+const RATE_SAMPLES: usize = 6;
 /// Maximum number of cgroups to show.
 const MAX_CGROUP_ROWS: usize = 8;
 
-fn rule(metrics: &str, samples: u64, functions: &Json) -> Json {
-    let condition = json!(["RegexLike", "metric", metrics]);
-    json!({"series": {"source": "Fine", "condition": condition}, "extract": ["HistoryByNum", samples], "functions": functions})
+/// The result of each query of the screen, by the name of the query.
+struct TopMetrics(BTreeMap<String, MetricQueryResult>);
+
+impl TopMetrics {
+    fn query(agent: &CantalAgentClient) -> Result<TopMetrics, String> {
+        let by = |name: &str| SumBy(name.into(), false);
+        let cpu_modes = "^cpu\\.(user|nice|system|idle|iowait|irq|softirq|steal)$";
+        let results = agent.query(&[
+            ("cpu", &rule(cpu_modes, SPARKLINE_SAMPLES, &[Derivative, Sum])?),
+            (
+                "idle",
+                &rule("^cpu\\.(idle|iowait)$", SPARKLINE_SAMPLES, &[Derivative, Sum])?,
+            ),
+            (
+                "memory",
+                &rule("^memory\\.(available|MemTotal)$", 1, &[by("metric")])?,
+            ),
+            ("load", &rule("^load_avg_1min$", 1, &[])?),
+            (
+                "processes",
+                &rule("^(user|system)_time$", RATE_SAMPLES, &[Derivative, by("pid")])?,
+            ),
+            (
+                "groups",
+                &rule(
+                    "^cgroup\\.cpu\\.usage$",
+                    RATE_SAMPLES,
+                    &[Derivative, by("cgroup")],
+                )?,
+            ),
+            (
+                "sizes",
+                &rule("^cgroup\\.memory\\.working_set$", 1, &[by("cgroup")])?,
+            ),
+        ]);
+        results.map(TopMetrics)
+    }
+
+    fn series(&self, query: &str) -> &[QueryResultSeries] {
+        self.0.get(query).map_or(&[], MetricQueryResult::series)
+    }
+}
+
+fn rule(
+    metrics: &str,
+    samples: usize,
+    functions: &[SeriesTransformFunction],
+) -> Result<ParsedMetricQuery, String> {
+    Ok(ParsedMetricQuery {
+        source: QueriedMetricDataset::Fine,
+        condition: SeriesLabelFilter::regex("metric".into(), metrics)?,
+        extract: QuerySampleSelector::Samples(samples),
+        functions: functions.into(),
+    })
 }
 
 /// Renders the screen, or the same data as JSON.
 pub fn render(agent: &CantalAgentClient, as_json: bool) -> Result<String, String> {
-    let (rate, sum) = (json!(["NonNegativeDerivative"]), json!(["Sum", "Ignore"]));
-    let by = |name: &str| json!([rate, ["SumBy", name, "Ignore", false]]);
-    let cpu_modes = "^cpu\\.(user|nice|system|idle|iowait|irq|softirq|steal)$";
-    let rules = json!({
-        "cpu": rule(cpu_modes, SPARKLINE_SAMPLES, &json!([rate, sum])),
-        "idle": rule("^cpu\\.(idle|iowait)$", SPARKLINE_SAMPLES, &json!([rate, sum])),
-        "memory": rule("^memory\\.(available|MemTotal)$", 1, &json!([["SumBy", "metric", "Ignore", false]])),
-        "load": rule("^load_avg_1min$", 1, &json!([])),
-        "processes": rule("^(user|system)_time$", RATE_SAMPLES, &by("pid")),
-        "groups": rule("^cgroup\\.cpu\\.usage$", RATE_SAMPLES, &by("cgroup")),
-        "sizes": rule("^cgroup\\.memory\\.working_set$", 1, &json!([["SumBy", "cgroup", "Ignore", false]])),
-    });
-    let metrics = agent.post("/v2/query", &json!({"rules": rules}))?["values"].take();
+    let metrics = TopMetrics::query(agent)?;
     let status = agent.get("/v2/status")?;
     let processes = agent.get("/v2/processes")?;
-    let ticks = means(&metrics["processes"], "pid");
+    let processes: ProcessListResponse<'_> = decode(&processes)?;
+    let ticks = means(metrics.series("processes"), "pid");
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let mut busiest: Vec<(f64, &Json)> = json_array(&processes, "all")
-        .iter()
-        .map(|process| {
-            let percent = ticks.get(&process["pid"].to_string()).copied();
-            let percent = percent.or(process["young_percent"].as_f64());
-            (
-                percent.unwrap_or_else(|| lifetime_cpu_percent(process, now)),
-                process,
-            )
-        })
-        .collect();
-    busiest.sort_by(|a, b| {
-        b.0.total_cmp(&a.0)
-            .then_with(|| b.1["rss"].as_u64().cmp(&a.1["rss"].as_u64()))
-    });
+    let mut busiest = Vec::from_iter(processes.all.iter().map(|process| {
+        let percent = ticks.get(&process.pid.to_string()).copied();
+        let percent = percent.or(process.young_percent.map(|percent| percent as f64));
+        (
+            percent.unwrap_or_else(|| lifetime_cpu_percent(process, now)),
+            &**process,
+        )
+    }));
+    busiest.sort_by(|a, b| b.0.total_cmp(&a.0).then(b.1.rss.cmp(&a.1.rss)));
     if as_json {
-        let to_json = |(percent, process): &(f64, &Json)| json!({"percent": percent, "process": process});
-        let cpu_modes: Vec<Json> = busiest.iter().map(to_json).collect();
-        let cpu_modes = json!({"status": status, "processes": cpu_modes, "ended": processes["ended"]});
-        return Ok(format!("{cpu_modes}\n"));
+        let rows = busiest
+            .iter()
+            .map(|(percent, process)| json!({"percent": percent, "process": process}));
+        return Ok(json_line(
+            &json!({"status": status, "processes": Vec::from_iter(rows), "ended": processes.ended}),
+        ));
     }
     let (width, height) = terminal_size();
-    let mut text = render_summary(&status, &metrics);
+    let mut text = render_summary(&decode(&status)?, &metrics);
     let groups = render_cgroups(&metrics);
     text.push_str(&groups);
     text.push('\n');
     let mut rows = vec![["CPU %", "MEMORY", "PID", "COMMAND"].map(String::from)];
     let rest = height.saturating_sub(text.lines().count() + 2);
-    rows.extend(process_rows(&busiest, &processes["ended"]).take(rest));
+    rows.extend(process_rows(&busiest, processes.ended.as_ref()).take(rest));
     for line in aligned_table([Right, Right, Right, Left], &rows).lines() {
         text.extend(line.chars().take(width.saturating_sub(1)).chain(['\n']));
     }
@@ -80,35 +123,31 @@ pub fn render(agent: &CantalAgentClient, as_json: bool) -> Result<String, String
 /// Returns one table row for each process in `busiest`, plus one row that summarizes the recently exited
 /// processes. All rows, including the summary, are ordered by CPU usage.
 fn process_rows<'a>(
-    busiest: &'a [(f64, &Json)],
-    exited: &Json,
+    busiest: &'a [(f64, &ProcessSnapshot)],
+    exited: Option<&ExitedProcessCpuUsage<'_>>,
 ) -> impl Iterator<Item = [String; 4]> + use<'a> {
-    let row = move |(percent, process): &(f64, &Json)| {
-        let line = sanitize_text(
-            process["cmdline"]
-                .as_str()
-                .unwrap_or_default()
-                .trim_end_matches('\0'),
-        );
-        let name = process["name"].as_str().map(sanitize_text).unwrap_or_default();
-        let command = if line.is_empty() {
-            format!("[{name}]")
-        } else {
-            line
+    let row = |(percent, process): &(f64, &ProcessSnapshot)| {
+        let command = match process.cmdline.trim_end_matches('\0') {
+            "" => format!("[{}]", sanitize_text(&process.name)),
+            line => sanitize_text(line),
         };
-        let memory = format_bytes(process["rss"].as_f64().unwrap_or(0.0));
-        let pid = process["pid"].to_string();
-        [format!("{percent:.1}"), memory, pid, command]
-    };
-    let percent = exited["percent"].as_f64();
-    let names = json_array(exited, "names").iter().filter_map(Json::as_str);
-    let names = match names.map(sanitize_text).collect::<Vec<_>>().join(", ") {
-        none if none.is_empty() => "short-lived processes".into(),
-        names => names,
-    };
-    let line = percent.map(|percent| {
         [
             format!("{percent:.1}"),
+            format_bytes(process.rss as f64),
+            process.pid.to_string(),
+            command,
+        ]
+    };
+    let percent = exited.map(|exited| exited.percent as f64);
+    let line = exited.map(|exited| {
+        let names = sanitize_text(&exited.names.join(", "));
+        let names = if names.is_empty() {
+            "short-lived processes"
+        } else {
+            &names
+        };
+        [
+            format!("{}.0", exited.percent),
             "-".into(),
             "-".into(),
             format!("{names} (exited)"),
@@ -120,31 +159,28 @@ fn process_rows<'a>(
 
 /// Returns the average CPU usage of a process since it started, in percent. It stands in for a
 /// process that has no recent samples.
-fn lifetime_cpu_percent(process: &Json, now: Duration) -> f64 {
-    let number = |name: &str| process[name].as_f64().unwrap_or(0.0);
-    let seconds = now.as_secs_f64() - number("start_timestamp") / 1000.0;
-    (number("user_time") + number("system_time")) / seconds.max(1.0)
+fn lifetime_cpu_percent(process: &ProcessSnapshot, now: Duration) -> f64 {
+    let seconds = now.as_secs_f64() - process.start_timestamp as f64 / 1000.0;
+    (process.user_time as f64 + process.system_time as f64) / seconds.max(1.0)
 }
 
 /// Returns the mean of each series that has samples, indexed by the value of the label `name`.
-fn means(response: &Json, name: &str) -> BTreeMap<String, f64> {
-    let labelled_mean = |series: &Json| {
+fn means(series: &[QueryResultSeries], name: &str) -> BTreeMap<String, f64> {
+    let labelled_mean = |series: &QueryResultSeries| {
         let present: Vec<f64> = series_values(series).into_iter().flatten().collect();
         let mean = present.iter().sum::<f64>() / present.len() as f64;
         if present.is_empty() {
             return None;
         }
-        Some((series["key"][name].as_str()?.to_string(), mean))
+        Some((series.key.get(name)?.to_string(), mean))
     };
-    json_array(response, "series")
-        .iter()
-        .filter_map(labelled_mean)
-        .collect()
+    series.iter().filter_map(labelled_mean).collect()
 }
 
-fn render_summary(status: &Json, metrics: &Json) -> String {
+fn render_summary(status: &AgentStatusResponse<'_>, metrics: &TopMetrics) -> String {
     let samples = |name: &str| {
-        json_array(&metrics[name], "series")
+        metrics
+            .series(name)
             .first()
             .map(series_values)
             .unwrap_or_default()
@@ -156,7 +192,7 @@ fn render_summary(status: &Json, metrics: &Json) -> String {
         .zip(samples("idle"))
         .map(busy)
         .collect();
-    let memory = means(&metrics["memory"], "metric");
+    let memory = means(metrics.series("memory"), "metric");
     let memory = |name: &str| memory.get(&format!("memory.{name}")).copied().unwrap_or(0.0);
     let total = memory("MemTotal");
     let free = memory("available");
@@ -164,18 +200,18 @@ fn render_summary(status: &Json, metrics: &Json) -> String {
     let load = samples("load").first().copied().flatten().unwrap_or(0.0);
     format!(
         "{}   load average {load:.2}   {} processes\nCPU        {now:>5.1} %  {}\nmemory     {:>7} of {}\n",
-        sanitize_text(status["name"].as_str().unwrap_or_default()),
-        status["processes"],
-        sparkline(&busy, SPARKLINE_SAMPLES as usize),
+        sanitize_text(status.name),
+        status.processes,
+        sparkline(&busy, SPARKLINE_SAMPLES),
         format_bytes(total - free),
         format_bytes(total),
     )
 }
 
-fn render_cgroups(metrics: &Json) -> String {
+fn render_cgroups(metrics: &TopMetrics) -> String {
     let (used, sizes) = (
-        means(&metrics["groups"], "cgroup"),
-        means(&metrics["sizes"], "cgroup"),
+        means(metrics.series("groups"), "cgroup"),
+        means(metrics.series("sizes"), "cgroup"),
     );
     // Include cgroups without a memory value. A Raspberry Pi has cgroup memory accounting disabled by
     // default.
@@ -212,13 +248,14 @@ mod tests {
     /// See influxdata/telegraf#8079, where every container on a Raspberry Pi showed a memory usage of 0.
     #[test]
     fn missing_values_are_not_shown_as_zero() {
-        let series = |value: u64| json!({"series": [{"key": {"cgroup": "docker.b29f"}, "values": [value]}]});
-        let text = render_cgroups(&json!({"groups": series(250_000), "sizes": {"series": []}}));
+        let series = |value: u64| json!({"times": [], "series": [{"key": {"cgroup": "docker.b29f"}, "values": [value]}]});
+        let render = |results| render_cgroups(&TopMetrics(decode(&results).unwrap()));
+        let text = render(json!({"groups": series(250_000), "sizes": {"times": [], "series": []}}));
         assert!(
             text.ends_with("cgroup_enable=memory)\n 25.0       -  docker.b29f\n"),
             "{text}"
         );
-        let text = render_cgroups(&json!({"groups": {"series": []}, "sizes": series(0)}));
+        let text = render(json!({"groups": {"times": [], "series": []}, "sizes": series(0)}));
         assert!(text.ends_with("CGROUP\n    -      0B  docker.b29f\n"), "{text}");
     }
 }

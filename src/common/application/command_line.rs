@@ -20,6 +20,9 @@ pub const SERVICE_NAMES: ShellCompletionKind = ShellCompletionKind::Dynamic("ser
 pub const SERVICES: PositionalArg = positional("services")
     .help("Services (default: all)")
     .complete(SERVICE_NAMES);
+pub const DEPLOYED_SERVICE: PositionalArg = positional("service")
+    .help("Service of the running release")
+    .complete(SERVICE_NAMES);
 
 pub const JSON: CliOption = flag(&["--json"]).help("Print JSON instead of a table");
 pub const PLAN_JSON: CliOption = JSON.help("With --dry-run, print the plan as JSON");
@@ -106,7 +109,7 @@ options! {
         /// Name of a command of the release
         command: String = positional("COMMAND"),
         /// Arguments for the command, which are passed on unchanged
-        arguments: Vec<String> = positional("ARG"),
+        arguments: Vec<String> = positional("ARG").command_line(),
     }
 
     pub struct ExecOptions {
@@ -116,12 +119,11 @@ options! {
         /// Program to run
         program: String = positional("PROGRAM"),
         /// Arguments for the program
-        arguments: Vec<String> = positional("ARG"),
+        arguments: Vec<String> = positional("ARG").command_line(),
     }
 
     pub struct PortForwardOptions {
-        /// Service of the running release
-        service: String = positional("service").complete(SERVICE_NAMES),
+        service: String = DEPLOYED_SERVICE,
         /// The service's TCP port, or LOCAL:PORT for another local port
         ports: String = positional("port"),
     }

@@ -3,21 +3,18 @@
 use std::fmt::Write;
 
 use super::subcommand::MulticallSubcommand;
-use super::tool::{HELP_OPTION_HELP, VERSION_HELP};
+use super::tool::HELP;
 use super::{
     CliOption, CliProgramSpec, CliSubcommandSpec, OptionValueKind, PositionalArg, PositionalArgArity,
 };
 
 /// Returns the man page of `tool`. The sections are in the order given in man-pages(7).
-pub fn page<K: Copy + PartialEq>(tool: &CliProgramSpec<K>) -> String {
+pub fn page(tool: &CliProgramSpec) -> String {
     page_with_subcommands(tool, &[])
 }
 
 /// Returns the man page of `tool`, which also describes the programs `subcommands` in full.
-pub fn page_with_subcommands<K: Copy + PartialEq>(
-    tool: &CliProgramSpec<K>,
-    subcommands: &[MulticallSubcommand],
-) -> String {
+pub fn page_with_subcommands(tool: &CliProgramSpec, subcommands: &[MulticallSubcommand]) -> String {
     let version = env!("CARGO_PKG_VERSION");
     let (name, section) = (tool.name, tool.manual.section);
     let mut text = format!(
@@ -50,7 +47,7 @@ pub fn page_with_subcommands<K: Copy + PartialEq>(
     text
 }
 
-fn synopsis<K: Copy + PartialEq>(text: &mut String, tool: &CliProgramSpec<K>) {
+fn synopsis(text: &mut String, tool: &CliProgramSpec) {
     let _ = write!(text, ".SH SYNOPSIS\n.B {}\n[\\fIOPTIONS\\fR]", tool.name);
     // Add a `COMMAND` placeholder to the synopsis only if the program declares no positional arguments. Some
     // programs also accept subcommands that are not listed in `tool.commands`, and declare their own
@@ -107,15 +104,15 @@ pub fn preformatted(text: &mut String, lines: &str) {
     text.push_str(".fi\n");
 }
 
-fn options<K: Copy + PartialEq>(text: &mut String, tool: &CliProgramSpec<K>) {
-    item(text, &["-h", "--help"], None, HELP_OPTION_HELP);
+fn options(text: &mut String, tool: &CliProgramSpec) {
+    flag(text, &HELP);
     tool.flags.iter().for_each(|f| flag(text, f));
-    item(text, tool.version_names, None, VERSION_HELP);
+    flag(text, &tool.version_option());
     tool.positionals.iter().for_each(|p| positional(text, p));
 }
 
 /// Writes the subsection of a command, under the heading `name`.
-pub fn command<K>(text: &mut String, name: &str, command: &CliSubcommandSpec<K>) {
+pub fn command(text: &mut String, name: &str, command: &CliSubcommandSpec) {
     let _ = write!(text, ".SS {}", escape(name));
     write_positional_usage(text, command.positionals);
     let _ = writeln!(text, "\n{}.", escape(command.about));
@@ -125,7 +122,7 @@ pub fn command<K>(text: &mut String, name: &str, command: &CliSubcommandSpec<K>)
 
 /// Writes the subsections of a program that runs as a subcommand, with its own commands, description and exit codes.
 fn subcommand(text: &mut String, subcommand: &MulticallSubcommand) {
-    let tool = (subcommand.tool)();
+    let tool = subcommand.tool;
     let program = CliSubcommandSpec {
         name: subcommand.name,
         about: subcommand.about,
@@ -158,22 +155,14 @@ fn positional(text: &mut String, positional: &PositionalArg) {
 }
 
 /// Writes the man page entry for an option.
-pub fn flag<K>(text: &mut String, flag: &CliOption<K>) {
+pub fn flag(text: &mut String, flag: &CliOption) {
+    let bold = Vec::from_iter(flag.names.iter().map(|name| format!("\\fB{}\\fR", escape(name))));
     let value = match flag.value {
-        OptionValueKind::Flag | OptionValueKind::StopParsing => None,
-        OptionValueKind::One(name) => Some(name.to_string()),
-        OptionValueKind::Many(name) => Some(format!("{name} ...")),
+        OptionValueKind::Flag | OptionValueKind::StopParsing => String::new(),
+        OptionValueKind::One(name) => format!(" \\fI{}\\fR", escape(name)),
+        OptionValueKind::Many(name) => format!(" \\fI{} ...\\fR", escape(name)),
     };
-    item(text, flag.names, value.as_deref(), flag.help);
-}
-
-/// Writes a man page entry from an option's names, value placeholder and help text.
-fn item(text: &mut String, names: &[&str], value: Option<&str>, help: &str) {
-    let bold: Vec<String> = names.iter().map(|n| format!("\\fB{}\\fR", escape(n))).collect();
-    let value = value
-        .map(|v| format!(" \\fI{}\\fR", escape(v)))
-        .unwrap_or_default();
-    let _ = writeln!(text, ".TP\n{}{value}\n{}.", bold.join(", "), escape(help));
+    let _ = writeln!(text, ".TP\n{}{value}\n{}.", bold.join(", "), escape(flag.help));
 }
 
 /// Escapes backslashes and dashes for roff, and prevents a leading `.` or `'` from being read as a roff
@@ -213,8 +202,8 @@ mod tests {
             main: || 0,
         };
         let subcommands = [
-            subcommand("one", || SIMPLE_TOOL.untyped()),
-            subcommand("box", || TOOL_WITH_COMMANDS.untyped()),
+            subcommand("one", &SIMPLE_TOOL),
+            subcommand("box", &TOOL_WITH_COMMANDS),
         ];
         let text = page_with_subcommands(&TOOL_WITH_COMMANDS, &subcommands);
         for part in [

@@ -1,7 +1,8 @@
 //! Declarative command-line interfaces.
 //!
-//! Each program declares one [`CliProgramSpec`] table, from which the parser, help text, man page and shell completions
-//! are generated. This module does not depend on any specific program and does not act on the parsed options.
+//! Each command declares its options as a type with [`options!`], and each program has a [`CliProgramSpec`]. The parser,
+//! help text, man page and shell completions are generated from them.
+//! This module does not depend on any specific program and does not act on the parsed options.
 
 pub mod columns;
 pub mod completion;
@@ -22,10 +23,11 @@ mod tool;
 pub mod units;
 
 pub use crate::__options as options;
+pub use help_screen::help_section;
 pub use options::{CliOptions, CliValue, Expected, GivenOptions, ToArgs, number_in};
-pub use parser::{CliParseResult, CommandLineGrammar, ParsedArgs};
+pub use parser::{CommandLineGrammar, EarlyExit, ParsedArgs};
 pub use table::{
     CliOption, OptionValueKind, PositionalArg, PositionalArgArity, ShellCompletionKind, flag, option,
     positional,
 };
-pub use tool::{CliProgramSpec, CliSubcommandSpec, ManPageContent, help_section, process_args};
+pub use tool::{CliProgramSpec, CliSubcommandSpec, ManPageContent, process_args};

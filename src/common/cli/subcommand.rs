@@ -6,8 +6,10 @@ use std::sync::OnceLock;
 use sys::process;
 
 use super::output::print_stderr;
-use super::tool::with_key;
-use super::{CliProgramSpec, CliSubcommandSpec, PositionalArg, PositionalArgArity, ShellCompletionKind};
+use super::{
+    CliProgramSpec, CliSubcommandSpec, PositionalArg, PositionalArgArity, ShellCompletionKind, positional,
+    process_args,
+};
 
 /// The command line of a program that runs as a subcommand.
 #[derive(Debug)]
@@ -29,8 +31,7 @@ pub struct MulticallSubcommand {
     pub name: &'static str,
     /// One-line description for the list of commands, without a final period.
     pub about: &'static str,
-    /// Returns the program's command-line definition (see [`CliProgramSpec::untyped`]).
-    pub tool: fn() -> CliProgramSpec,
+    pub tool: &'static CliProgramSpec,
     /// The program's entry point, which returns the exit code.
     pub main: fn() -> i32,
 }
@@ -39,7 +40,7 @@ impl MulticallSubcommand {
     /// Runs the program in the current process. `parent` is the name of the parent command, such as `lithos`.
     pub fn run(&self, parent: &str, args: &[OsString]) -> i32 {
         let typed_name = format!("{parent} {}", self.name);
-        run_as((self.tool)().name, &typed_name, args, self.main)
+        run_as(self.tool.name, &typed_name, args, self.main)
     }
 
     /// Replaces the current process with the program's own executable, which is installed in the same
@@ -49,11 +50,11 @@ impl MulticallSubcommand {
     /// `/proc/self/exe` with its original arguments. Also, other programs, including older releases,
     /// recognize a daemon by its process name and command line.
     pub fn exec(&self, parent: &str, args: &[OsString]) -> i32 {
-        let tool = (self.tool)();
+        let tool = self.tool;
         set_invocation(&format!("{parent} {}", self.name), args);
         // Handle `--help` and usage errors before `exec`. After `exec`, the messages could no longer show the
         // command name as the user typed it.
-        if let Err(exit) = tool.parse_process_args() {
+        if let Err(exit) = tool.check(process_args()) {
             return exit;
         }
         let path = match std::env::current_exe() {
@@ -80,7 +81,7 @@ impl MulticallSubcommand {
     /// The subcommand may have its own subcommands, such as `encrypt` in `lithos crypt encrypt`. The nested
     /// subcommands are described as one positional argument, and their options are merged into one list.
     fn command(&self) -> CliSubcommandSpec {
-        let tool = (self.tool)();
+        let tool = self.tool;
         let mut flags = tool.flags.to_vec();
         for flag in tool.commands.iter().flat_map(|command| command.flags) {
             if flags.iter().all(|existing| existing.names != flag.names) {
@@ -91,12 +92,9 @@ impl MulticallSubcommand {
         let positionals = if nested.is_empty() {
             tool.positionals
         } else {
-            let verb = PositionalArg {
-                name: "command",
-                arity: PositionalArgArity::Required,
-                help: format!("One of {}", nested.join(", ")).leak(),
-                completion: ShellCompletionKind::Words(nested.leak()),
-            };
+            let verb = positional("command")
+                .help(format!("One of {}", nested.join(", ")).leak())
+                .complete(ShellCompletionKind::Words(nested.leak()));
             let mut arguments = tool
                 .commands
                 .iter()
@@ -145,56 +143,20 @@ pub fn requests_documentation(args: &[OsString]) -> bool {
 
 // Command-line definitions hold `'static` slices, so combining definitions leaks a few kilobytes once per
 // process.
-impl<K: Copy + PartialEq> CliProgramSpec<K> {
-    /// Returns this command-line definition with the key type `K` of its options replaced by `()`, so that
-    /// the definitions of different programs can be combined.
-    pub fn untyped(&self) -> CliProgramSpec {
-        let untyped_flags = |flags: &[_]| -> &'static [_] {
-            let flags: Vec<_> = flags
-                .iter()
-                .map(|flag| with_key::<K, &str>(flag, flag.names[0]))
-                .collect();
-            flags.leak()
-        };
-        let commands = self.commands.iter().map(|command| CliSubcommandSpec {
-            name: command.name,
-            about: command.about,
-            flags: untyped_flags(command.flags),
-            positionals: command.positionals,
-        });
-        CliProgramSpec {
-            examples: self.examples,
-            flags: untyped_flags(self.flags),
-            positionals: self.positionals,
-            commands: commands.collect::<Vec<_>>().leak(),
-            stop_at_first_positional: self.stop_at_first_positional,
-            version_names: self.version_names,
-            version_includes_name: self.version_includes_name,
-            value_completions: self.value_completions,
-            usage_exit: self.usage_exit,
-            manual: self.manual,
-            ..CliProgramSpec::new(self.name, self.about)
-        }
-    }
-}
-
 impl CliProgramSpec {
     /// Adds `subcommands` to the help, man page and shell completions. If a command with the same name is
     /// already defined, the new subcommand replaces it and inherits its options.
     pub fn with_subcommands(self, subcommands: &[MulticallSubcommand]) -> CliProgramSpec {
         let mut commands = self.commands.to_vec();
-        let mut values = self.value_completions.to_vec();
         for subcommand in subcommands {
             let mut command = subcommand.command();
             if let Some(index) = commands.iter().position(|existing| existing.name == command.name) {
                 command.flags = [commands.remove(index).flags, command.flags].concat().leak();
             }
             commands.push(command);
-            values.extend((subcommand.tool)().value_completions);
         }
         CliProgramSpec {
             commands: commands.leak(),
-            value_completions: values.leak(),
             ..self
         }
     }
@@ -213,9 +175,9 @@ mod tests {
             tool,
             main: || 0,
         };
-        let parent = TOOL_WITH_COMMANDS.untyped().with_subcommands(&[
-            subcommand("unlock", || SIMPLE_TOOL.untyped()),
-            subcommand("box", || TOOL_WITH_COMMANDS.untyped()),
+        let parent = TOOL_WITH_COMMANDS.with_subcommands(&[
+            subcommand("unlock", &SIMPLE_TOOL),
+            subcommand("box", &TOOL_WITH_COMMANDS),
         ]);
         let [lock, unlock, nested] = parent.commands else {
             panic!("{:?}", parent.commands);

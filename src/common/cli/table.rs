@@ -1,5 +1,4 @@
-//! Declarations of command-line options and positional arguments. Each program identifies its options with
-//! its own key type `K`.
+//! Declarations of command-line options and positional arguments, which `options!` attaches to fields.
 
 /// The number of values that a command-line option takes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -17,16 +16,14 @@ pub enum OptionValueKind {
 
 /// The declaration of a command-line option.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct CliOption<K = &'static str> {
-    /// The key that identifies the option in the parsed arguments.
-    pub key: K,
+pub struct CliOption {
+    /// Identifies the option among those of its command.
+    pub key: &'static str,
     /// All names of the option, including the leading dashes.
     pub names: &'static [&'static str],
-    /// The number of values that the option takes.
     pub value: OptionValueKind,
-    /// Whether the option may be given more than once.
+    /// Whether shell completion offers the option again once it was given.
     pub repeat: bool,
-    /// Description for the help text.
     pub help: &'static str,
     /// The number of names, from the start of `names`, that shell completion suggests when the user has typed
     /// only `-`. The option's other names are suggested once a letter is typed.
@@ -41,74 +38,65 @@ pub struct CliOption<K = &'static str> {
 
 /// Declares an option that takes no value.
 pub const fn flag(names: &'static [&'static str]) -> CliOption {
-    CliOption::new(names[0], names, "").default("false")
+    CliOption {
+        key: names[0],
+        names,
+        value: OptionValueKind::Flag,
+        repeat: false,
+        help: "",
+        suggested_names: names.len(),
+        default: Some("false"),
+        completion: ShellCompletionKind::Nothing,
+        tags: &[],
+    }
 }
 
 /// Declares an option that takes one value. The help shows `placeholder` for that value.
 pub const fn option(names: &'static [&'static str], placeholder: &'static str) -> CliOption {
-    CliOption::new(names[0], names, "").takes(placeholder)
-}
-
-/// Declares a positional argument. The type of its field determines its arity.
-pub const fn positional(name: &'static str) -> PositionalArg {
-    PositionalArg {
-        name,
-        arity: PositionalArgArity::Required,
-        help: "",
-        completion: ShellCompletionKind::Nothing,
+    CliOption {
+        value: OptionValueKind::One(placeholder),
+        repeat: true,
+        default: None,
+        ..flag(names)
     }
 }
 
-impl PositionalArg {
-    /// Sets the help of an argument that several commands share.
-    pub const fn help(self, help: &'static str) -> PositionalArg {
-        PositionalArg { help, ..self }
-    }
-
-    pub const fn complete(self, completion: ShellCompletionKind) -> PositionalArg {
-        PositionalArg { completion, ..self }
-    }
-}
-
-impl<K: Copy> CliOption<K> {
-    /// Creates an option that takes no value. Completion suggests all of its names.
-    pub const fn new(key: K, names: &'static [&'static str], help: &'static str) -> CliOption<K> {
-        CliOption {
-            key,
-            names,
-            value: OptionValueKind::Flag,
-            repeat: false,
-            help,
-            suggested_names: names.len(),
-            default: None,
-            tags: &[],
-            completion: ShellCompletionKind::Nothing,
-        }
-    }
-
+impl CliOption {
     /// Sets the help of an option that several commands share.
-    pub const fn help(self, help: &'static str) -> CliOption<K> {
+    pub const fn help(self, help: &'static str) -> CliOption {
         CliOption { help, ..self }
     }
 
-    pub const fn default(self, text: &'static str) -> CliOption<K> {
-        let default = Some(text);
-        CliOption { default, ..self }
+    pub const fn default(mut self, text: &'static str) -> CliOption {
+        self.default = Some(text);
+        self
     }
 
-    pub const fn complete(self, completion: ShellCompletionKind) -> CliOption<K> {
+    pub const fn complete(self, completion: ShellCompletionKind) -> CliOption {
         CliOption { completion, ..self }
     }
 
-    pub const fn tags(self, tags: &'static [&'static str]) -> CliOption<K> {
+    pub const fn tags(self, tags: &'static [&'static str]) -> CliOption {
         CliOption { tags, ..self }
     }
 
     /// Makes the option take all arguments up to the next option.
-    pub const fn many(mut self) -> CliOption<K> {
+    pub const fn many(mut self) -> CliOption {
         if let OptionValueKind::One(placeholder) = self.value {
             self.value = OptionValueKind::Many(placeholder);
         }
+        self
+    }
+
+    /// Makes shell completion offer the option only until it was given.
+    pub const fn once(mut self) -> CliOption {
+        self.repeat = false;
+        self
+    }
+
+    /// Sets [`Self::suggested_names`].
+    pub const fn suggest_first(mut self, count: usize) -> CliOption {
+        self.suggested_names = count;
         self
     }
 
@@ -118,32 +106,12 @@ impl<K: Copy> CliOption<K> {
         long.unwrap_or(&self.names[0])
     }
 
-    /// Makes the option take one value and allows it to be repeated. `name` is the placeholder for the value
-    /// in the help text.
-    pub const fn takes(mut self, name: &'static str) -> CliOption<K> {
-        self.value = OptionValueKind::One(name);
-        self.repeat = true;
-        self
-    }
-
-    /// Makes the option take all arguments up to the next option and allows it to be repeated.
-    pub const fn takes_many(mut self, name: &'static str) -> CliOption<K> {
-        self.value = OptionValueKind::Many(name);
-        self.repeat = true;
-        self
-    }
-
-    /// Marks the option as not repeatable.
-    pub const fn once(mut self) -> CliOption<K> {
-        self.repeat = false;
-        self
-    }
-
-    /// Makes shell completion suggest only the first `n` names of the option when the user has typed only
-    /// `-`.
-    pub const fn suggest_first(mut self, n: usize) -> CliOption<K> {
-        self.suggested_names = n;
-        self
+    /// Returns the name of the value in the help, or `None` if the option takes no value.
+    pub fn placeholder(&self) -> Option<&'static str> {
+        match self.value {
+            OptionValueKind::Flag | OptionValueKind::StopParsing => None,
+            OptionValueKind::One(name) | OptionValueKind::Many(name) => Some(name),
+        }
     }
 }
 
@@ -190,4 +158,34 @@ pub struct PositionalArg {
     pub help: &'static str,
     /// The source of shell completions for the argument.
     pub completion: ShellCompletionKind,
+    /// Whether the values are the arguments of another command. Options then end at the first positional argument.
+    pub is_command_line: bool,
+}
+
+/// Declares a positional argument. The type of its field determines its arity.
+pub const fn positional(name: &'static str) -> PositionalArg {
+    PositionalArg {
+        name,
+        arity: PositionalArgArity::Required,
+        help: "",
+        completion: ShellCompletionKind::Nothing,
+        is_command_line: false,
+    }
+}
+
+impl PositionalArg {
+    /// Sets the help of an argument that several commands share.
+    pub const fn help(self, help: &'static str) -> PositionalArg {
+        PositionalArg { help, ..self }
+    }
+
+    pub const fn complete(self, completion: ShellCompletionKind) -> PositionalArg {
+        PositionalArg { completion, ..self }
+    }
+
+    /// Sets [`Self::is_command_line`].
+    pub const fn command_line(mut self) -> PositionalArg {
+        self.is_command_line = true;
+        self
+    }
 }

@@ -9,23 +9,25 @@ use std::fmt::Display;
 use sys::error_hint::with_os_error_hint;
 use sys::startup;
 
-use super::help_screen::{FULL_HELP_OPTION, HelpPage, examples_section, is_full_help_request};
+use super::help_screen::{
+    FULL_HELP_OPTION, HelpPage, examples_section, is_full_help_request, option_row, wrapped,
+};
 use super::output::{print, print_stderr};
 use super::subcommand::INVOCATION;
 use super::{
-    CliOption, CliOptions, CliParseResult, CommandLineGrammar, OptionValueKind, ParsedArgs, PositionalArg,
-    PositionalArgArity, ShellCompletionKind, completion, manual,
+    CliOption, CliOptions, CommandLineGrammar, EarlyExit, OptionValueKind, ParsedArgs, PositionalArg,
+    completion, flag, help_section, manual, options, positional,
 };
 use crate::config::suggest;
 
 /// The declaration of a subcommand, such as `lithos_crypt encrypt`.
 #[derive(Debug, Clone, Copy)]
-pub struct CliSubcommandSpec<K: 'static = &'static str> {
+pub struct CliSubcommandSpec {
     pub name: &'static str,
     /// One-sentence description, without a final period.
     pub about: &'static str,
     /// The accepted options, excluding `--help`.
-    pub flags: &'static [CliOption<K>],
+    pub flags: &'static [CliOption],
     pub positionals: &'static [PositionalArg],
 }
 
@@ -45,7 +47,7 @@ pub struct ManPageContent {
 
 /// The complete command-line definition of a program.
 #[derive(Debug, Clone, Copy)]
-pub struct CliProgramSpec<K: 'static = &'static str> {
+pub struct CliProgramSpec {
     /// Name of the executable.
     pub name: &'static str,
     /// Description that follows the program name in a sentence, without a final period, such as `lists the
@@ -54,59 +56,33 @@ pub struct CliProgramSpec<K: 'static = &'static str> {
     /// Command lines for the help. That of a subcommand shows the ones that have its name.
     pub examples: &'static [&'static str],
     /// The accepted options, excluding `--help` and `--version`.
-    pub flags: &'static [CliOption<K>],
+    pub flags: &'static [CliOption],
     /// The positional arguments. Empty if the program has subcommands.
     pub positionals: &'static [PositionalArg],
     /// The subcommands, if any.
-    pub commands: &'static [CliSubcommandSpec<K>],
-    /// Whether option parsing stops at the first positional argument.
-    /// With subcommands, this applies only if the remaining arguments are named `ARG`, and not to a list of names.
-    pub stop_at_first_positional: bool,
+    pub commands: &'static [CliSubcommandSpec],
     /// Names of the option that prints the version.
     pub version_names: &'static [&'static str],
     /// Whether the version output starts with the program name.
     pub version_includes_name: bool,
-    /// Shell completions for option values. Each pair holds the value's placeholder name in the help text,
-    /// such as `FILE`, and its source of completions. Values that are not listed have no completions.
-    pub value_completions: &'static [(&'static str, ShellCompletionKind)],
     /// Exit code for an invalid command line.
     pub usage_exit: i32,
     /// Content that appears only in the man page.
     pub manual: ManPageContent,
 }
 
-/// Identifies either the built-in `--version` option or an option declared by the program.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum BuiltinOrProgramOption<K> {
-    Version,
-    Program(K),
+pub(super) const HELP: CliOption = flag(&["-h", "--help"]).help("Show this help and exit");
+/// Differs from the key of every option that a program declares.
+const VERSION_KEY: &str = "version";
+
+options! {
+    struct SubcommandLine {
+        /// The command to run
+        command: String = positional("command"),
+        /// Options and arguments for the command
+        args: Vec<String> = positional("args"),
+    }
 }
-
-/// The description of `--version`.
-pub(super) const VERSION_HELP: &str = "Show the version and exit";
-
-/// The description of `--help`.
-pub(super) const HELP_OPTION_HELP: &str = "Show this help and exit";
-
-/// Column at which descriptions start in the help text.
-const HELP_DESCRIPTION_COLUMN: usize = 24;
-/// Maximum line width of the help text.
-const HELP_WIDTH: usize = 79;
-
-const SUBCOMMAND_POSITIONALS: &[PositionalArg] = &[
-    PositionalArg {
-        name: "command",
-        arity: PositionalArgArity::Required,
-        help: "The command to run",
-        completion: ShellCompletionKind::Nothing,
-    },
-    PositionalArg {
-        name: "args",
-        arity: PositionalArgArity::Rest,
-        help: "Options and arguments for the command",
-        completion: ShellCompletionKind::Nothing,
-    },
-];
 
 impl CliSubcommandSpec {
     pub const fn of<T: CliOptions>(name: &'static str, about: &'static str) -> CliSubcommandSpec {
@@ -117,21 +93,38 @@ impl CliSubcommandSpec {
             positionals: T::POSITIONALS,
         }
     }
+
+    /// `program` is the command's name for usage lines.
+    pub fn grammar<'a>(&self, program: &'a str) -> CommandLineGrammar<'a> {
+        CommandLineGrammar {
+            program,
+            flags: self.flags,
+            positionals: self.positionals,
+            has_subcommands: false,
+        }
+    }
 }
 
 impl CliProgramSpec {
     /// Creates the definition of an administration command (man page section 8) whose command line is `T`. Use
     /// struct update syntax to set the other fields.
     pub const fn of<T: CliOptions>(name: &'static str, about: &'static str) -> CliProgramSpec {
-        CliProgramSpec::new(name, about).with_options::<T>()
-    }
-
-    const fn with_options<T: CliOptions>(self) -> CliProgramSpec {
         CliProgramSpec {
+            name,
+            about,
+            examples: &[],
             flags: T::FLAGS,
             positionals: T::POSITIONALS,
             commands: T::COMMANDS,
-            ..self
+            version_names: &["--version"],
+            version_includes_name: false,
+            usage_exit: 2,
+            manual: ManPageContent {
+                section: 8,
+                description: &[],
+                lists: &[],
+                see_also: &[],
+            },
         }
     }
 
@@ -151,55 +144,18 @@ impl CliProgramSpec {
     /// Parses `args`, which must not include the program name. Returns `Err` with the exit code after
     /// printing the help, the version, the man page or a usage error.
     pub fn parse<T: CliOptions>(&self, args: Vec<OsString>) -> Result<T, i32> {
-        let program = self.with_options::<T>();
-        T::read(&mut program.parse_args(args)?).map_err(|message| program.usage_error(&message))
-    }
-}
-
-/// Returns the arguments of the current program, without its name or that of its multi-call subcommand.
-pub fn process_args() -> Vec<OsString> {
-    match INVOCATION.get() {
-        Some(invocation) => invocation.args.clone(),
-        None => std::env::args_os().skip(1).collect(),
-    }
-}
-
-impl<K: Copy + PartialEq + 'static> CliProgramSpec<K> {
-    /// Creates the command-line definition of an administration command (man page section 8) with no options.
-    /// Use struct update syntax to set the other fields.
-    pub const fn new(name: &'static str, about: &'static str) -> CliProgramSpec<K> {
-        CliProgramSpec {
-            name,
-            about,
-            examples: &[],
-            flags: &[],
-            positionals: &[],
-            commands: &[],
-            stop_at_first_positional: false,
-            version_names: &["--version"],
-            version_includes_name: false,
-            value_completions: &[],
-            usage_exit: 2,
-            manual: ManPageContent {
-                section: 8,
-                description: &[],
-                lists: &[],
-                see_also: &[],
-            },
-        }
+        let program = CliProgramSpec {
+            flags: T::FLAGS,
+            positionals: T::POSITIONALS,
+            commands: T::COMMANDS,
+            ..*self
+        };
+        T::read(&mut program.parse_words(args)?).map_err(|message| program.usage_error(&message))
     }
 
-    /// Runs a short-lived program: initializes the process, parses the command line and calls `work`.
-    ///
-    /// Returns the exit code from `work`. If `work` fails, prints the error and returns 1.
-    pub fn run<E: Display>(&self, work: impl FnOnce(ParsedArgs<K>) -> Result<i32, E>) -> i32 {
-        if let Err(e) = startup::init_process() {
-            return self.fatal(&format!("cannot open /dev/null: {e}"));
-        }
-        match self.parse_process_args().map(work) {
-            Ok(Ok(exit)) | Err(exit) => exit,
-            Ok(Err(e)) => self.fatal(&e),
-        }
+    /// Like [`Self::parse`], for a definition that combines several programs and so has no type.
+    pub fn check(&self, args: Vec<OsString>) -> Result<(), i32> {
+        self.parse_words(args).map(drop)
     }
 
     /// Prints a fatal error and returns exit code 1.
@@ -209,17 +165,8 @@ impl<K: Copy + PartialEq + 'static> CliProgramSpec<K> {
         1
     }
 
-    /// Parses the command line of the current process. If the program has subcommands, the first positional
-    /// argument of the result is the subcommand name.
-    ///
-    /// Returns `Err` with the exit code after printing the help, the version, the man page or a usage error.
-    pub fn parse_process_args(&self) -> Result<ParsedArgs<K>, i32> {
-        self.parse_args(process_args())
-    }
-
-    /// Parses `args`, which must not include the program name. Returns `Err` with the exit code after
-    /// printing the help, the version, the man page or a usage error.
-    pub fn parse_args(&self, args: Vec<OsString>) -> Result<ParsedArgs<K>, i32> {
+    /// If the program has subcommands, the first positional argument of the result is the subcommand's name.
+    pub(super) fn parse_words(&self, args: Vec<OsString>) -> Result<ParsedArgs, i32> {
         let args: Result<Vec<String>, OsString> = args.into_iter().map(OsString::into_string).collect();
         let args = args.map_err(|arg| self.usage_error(&format!("Argument {arg:?} is not valid UTF-8")))?;
         if let Some(text) = self.generated_documentation(&args) {
@@ -233,30 +180,28 @@ impl<K: Copy + PartialEq + 'static> CliProgramSpec<K> {
         let grammar = self.grammar(&flags);
         let help = || match self.commands {
             [] => HelpPage {
-                program: self.typed_name(),
-                arguments: CommandLineGrammar {
-                    about: &self.summary(),
-                    ..grammar
-                }
-                .help(),
                 examples: self.examples,
                 details: self.exit_help(),
+                ..HelpPage::new(grammar, &self.summary())
             }
             .text(&args),
             _ => self.overview_help(&args),
         };
-        match self.handle_outcome(grammar.parse(&args), help)? {
-            parsed if parsed.has(BuiltinOrProgramOption::Version) => Err(self.show(&self.version())),
-            parsed if self.commands.is_empty() => Ok(without_builtin_options(parsed)),
-            parsed => self.parse_subcommand(&parsed.positionals),
+        let mut parsed = grammar.parse(&args).map_err(|exit| self.exit_early(exit, help))?;
+        if parsed.options.iter().any(|(key, _)| *key == VERSION_KEY) {
+            return Err(self.show(&self.version()));
         }
+        if self.commands.is_empty() {
+            return Ok(parsed);
+        }
+        let line = SubcommandLine::read(&mut parsed).map_err(|message| self.usage_error(&message))?;
+        self.parse_subcommand(&line.command, &line.args)
     }
 
     /// Prints a usage error that the caller found after parsing the command line. Returns the exit code for
     /// usage errors.
     pub fn usage_error(&self, message: &str) -> i32 {
-        let flags = self.all_flags();
-        print_stderr(&self.grammar(&flags).usage_error(message));
+        print_stderr(&self.grammar(&self.all_flags()).usage_error(message));
         self.usage_exit
     }
 
@@ -267,41 +212,33 @@ impl<K: Copy + PartialEq + 'static> CliProgramSpec<K> {
             .map_or(self.name, |invocation| &invocation.typed_name)
     }
 
-    fn grammar<'a>(
-        &'a self,
-        flags: &'a [CliOption<BuiltinOrProgramOption<K>>],
-    ) -> CommandLineGrammar<'a, BuiltinOrProgramOption<K>> {
-        let has_commands = !self.commands.is_empty();
+    fn grammar<'a>(&self, flags: &'a [CliOption]) -> CommandLineGrammar<'a> {
+        let has_subcommands = !self.commands.is_empty();
         CommandLineGrammar {
             program: self.typed_name(),
-            about: self.about,
             flags,
-            positionals: if has_commands {
-                SUBCOMMAND_POSITIONALS
+            positionals: if has_subcommands {
+                SubcommandLine::POSITIONALS
             } else {
                 self.positionals
             },
-            stop_at_first_positional: has_commands || self.stop_at_first_positional,
-            keep_double_dash: has_commands,
+            has_subcommands,
         }
     }
 
-    fn all_flags(&self) -> Vec<CliOption<BuiltinOrProgramOption<K>>> {
-        let version = CliOption {
+    pub(super) fn version_option(&self) -> CliOption {
+        CliOption {
+            key: VERSION_KEY,
             value: OptionValueKind::StopParsing,
-            ..CliOption::new(BuiltinOrProgramOption::Version, self.version_names, VERSION_HELP)
-        };
-        let program_flags = self
-            .flags
-            .iter()
-            .map(|flag| with_key(flag, BuiltinOrProgramOption::Program(flag.key)));
-        program_flags.chain([version]).collect()
+            ..flag(self.version_names).help("Show the version and exit")
+        }
     }
 
-    fn parse_subcommand(&self, words: &[String]) -> Result<ParsedArgs<K>, i32> {
-        let Some((name, rest)) = words.split_first() else {
-            return Err(self.usage_error("A command is required"));
-        };
+    fn all_flags(&self) -> Vec<CliOption> {
+        [self.flags, &[self.version_option()]].concat()
+    }
+
+    fn parse_subcommand(&self, name: &str, args: &[String]) -> Result<ParsedArgs, i32> {
         let Some(command) = self.commands.iter().find(|c| c.name == name) else {
             let known = self.commands.iter().map(|c| c.name);
             let hint = match suggest::closest(name, known.clone()) {
@@ -311,57 +248,40 @@ impl<K: Copy + PartialEq + 'static> CliProgramSpec<K> {
             return Err(self.usage_error(&format!("Unknown command {name:?}\nhint: {hint}")));
         };
         let program = format!("{} {name}", self.typed_name());
-        let grammar = CommandLineGrammar {
-            program: &program,
-            about: command.about,
-            flags: command.flags,
-            positionals: command.positionals,
-            // The remaining arguments may be another program's command line, with options of its own.
-            stop_at_first_positional: self.stop_at_first_positional
-                && command
-                    .positionals
-                    .iter()
-                    .any(|p| p.arity == PositionalArgArity::Rest && p.name == "ARG"),
-            keep_double_dash: false,
-        };
+        let grammar = command.grammar(&program);
         let examples = self.examples.iter().copied();
         let help = || {
             HelpPage {
-                program: &program,
-                arguments: grammar.help(),
                 examples: &Vec::from_iter(
                     examples.filter(|line| line.split(' ').take(3).any(|word| word == name)),
                 ),
                 details: self.subcommand_exit_help(command),
+                ..HelpPage::new(grammar, command.about)
             }
-            .text(rest)
+            .text(args)
         };
-        let mut parsed = self.handle_outcome(grammar.parse(rest), help)?;
-        parsed.positionals.insert(0, name.clone());
+        let mut parsed = grammar.parse(args).map_err(|exit| self.exit_early(exit, help))?;
+        parsed.positionals.insert(0, name.into());
         Ok(parsed)
     }
 
-    fn handle_outcome<T>(
-        &self,
-        outcome: CliParseResult<T>,
-        help: impl FnOnce() -> String,
-    ) -> Result<ParsedArgs<T>, i32> {
-        match outcome {
-            CliParseResult::Help(_) => Err(self.show(&help())),
-            CliParseResult::UsageError(text) => {
+    /// Prints the help or the usage error, and returns the exit code.
+    fn exit_early(&self, exit: EarlyExit, help: impl FnOnce() -> String) -> i32 {
+        match exit {
+            EarlyExit::Help => self.show(&help()),
+            EarlyExit::UsageError(text) => {
                 print_stderr(&text);
-                Err(self.usage_exit)
+                self.usage_exit
             }
-            CliParseResult::Success(parsed) => Ok(parsed),
         }
     }
 
     /// Lists the exit codes of `command`. A sentence such as `diff, files: there are differences` applies only to
     /// the subcommands that it names, or to those that have the option that it names.
-    fn subcommand_exit_help(&self, command: &CliSubcommandSpec<K>) -> String {
+    fn subcommand_exit_help(&self, command: &CliSubcommandSpec) -> String {
         let applies = |sentence: &&str| {
             let scope = sentence.split_once(": ").map_or("", |(scope, _)| scope);
-            let is_named = |command: &CliSubcommandSpec<K>| {
+            let is_named = |command: &CliSubcommandSpec| {
                 scope.split([',', ' ']).any(|word| word == command.name)
                     || command.flags.iter().any(|flag| flag.names.contains(&scope))
             };
@@ -400,23 +320,14 @@ impl<K: Copy + PartialEq + 'static> CliProgramSpec<K> {
             return text
                 + &format!("`{name} {FULL_HELP_OPTION}` also has the other options and the exit codes.\n");
         }
-        let help = CliOption::new(
-            BuiltinOrProgramOption::Version,
-            &["-h", "--help"],
-            HELP_OPTION_HELP,
-        );
-        let flags = [vec![help], self.all_flags()].concat();
-        let terms = flags.iter().map(|flag| match flag.value {
-            OptionValueKind::One(value) | OptionValueKind::Many(value) => {
-                format!("{} {}", flag.names.join(","), value.to_uppercase())
-            }
-            OptionValueKind::Flag | OptionValueKind::StopParsing => flag.names.join(","),
+        let flags = [vec![HELP], self.all_flags()].concat();
+        let options = flags.iter().map(|flag| match flag.placeholder() {
+            Some(value) => (
+                format!("{} {}", flag.names.join(","), value.to_uppercase()),
+                flag.help,
+            ),
+            None => option_row(flag),
         });
-        let terms: Vec<String> = terms.collect();
-        let options = terms
-            .iter()
-            .zip(&flags)
-            .map(|(term, flag)| (term.as_str(), flag.help));
         text + &help_section("Options without a command", options) + &self.exit_help()
     }
 
@@ -469,84 +380,34 @@ impl<K: Copy + PartialEq + 'static> CliProgramSpec<K> {
     }
 }
 
-/// Formats a titled help section of terms and descriptions, in the same layout as the options. Returns an
-/// empty string if there are no rows.
-pub fn help_section<'a>(title: &str, rows: impl Iterator<Item = (&'a str, &'a str)>) -> String {
-    let mut text = String::new();
-    for (term, meaning) in rows {
-        if text.is_empty() {
-            text = format!("\n{title}:\n");
-        }
-        let mut line = format!("  {term:21} ");
-        if line.len() > HELP_DESCRIPTION_COLUMN {
-            text.push_str(line.trim_end());
-            text.push('\n');
-            line = " ".repeat(HELP_DESCRIPTION_COLUMN);
-        }
-        text.push_str(&wrapped(line, HELP_DESCRIPTION_COLUMN, meaning));
-    }
-    text
-}
-
-/// Appends `words` to `line`, wrapping onto new lines that are indented by `indent` columns.
-pub(super) fn wrapped(mut line: String, indent: usize, words: &str) -> String {
-    let mut text = String::new();
-    for word in words.split(' ') {
-        if line.len() > indent && line.len() + word.len() > HELP_WIDTH {
-            text.push_str(line.trim_end());
-            text.push('\n');
-            line = " ".repeat(indent);
-        }
-        line.push_str(word);
-        line.push(' ');
-    }
-    text + line.trim_end() + "\n"
-}
-
-pub(super) fn with_key<K: Copy, T>(flag: &CliOption<K>, key: T) -> CliOption<T> {
-    CliOption {
-        key,
-        names: flag.names,
-        value: flag.value,
-        repeat: flag.repeat,
-        help: flag.help,
-        suggested_names: flag.suggested_names,
-        default: flag.default,
-        tags: flag.tags,
-        completion: flag.completion,
-    }
-}
-
-fn without_builtin_options<K>(parsed: ParsedArgs<BuiltinOrProgramOption<K>>) -> ParsedArgs<K> {
-    let options = parsed.options.into_iter();
-    let program_options = options.filter_map(|(key, value)| match key {
-        BuiltinOrProgramOption::Program(key) => Some((key, value)),
-        BuiltinOrProgramOption::Version => None,
-    });
-    ParsedArgs {
-        options: program_options.collect(),
-        positionals: parsed.positionals,
+/// Returns the arguments of the current program, without its name or that of its multi-call subcommand.
+pub fn process_args() -> Vec<OsString> {
+    match INVOCATION.get() {
+        Some(invocation) => invocation.args.clone(),
+        None => std::env::args_os().skip(1).collect(),
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::samples::{SIMPLE_TOOL, SampleProgramOptionKey, TOOL_WITH_COMMANDS};
+    use super::super::samples::{SIMPLE_TOOL, SampleCommand, SimpleOptions, TOOL_WITH_COMMANDS};
     use super::*;
 
-    fn read(
-        tool: &CliProgramSpec<SampleProgramOptionKey>,
-        line: &str,
-    ) -> Result<ParsedArgs<SampleProgramOptionKey>, i32> {
-        tool.parse_args(line.split_whitespace().map(OsString::from).collect())
+    fn words(line: &str) -> Vec<OsString> {
+        line.split_whitespace().map(OsString::from).collect()
+    }
+
+    fn read(tool: &CliProgramSpec, line: &str) -> Result<(), i32> {
+        tool.check(words(line))
     }
 
     #[test]
     fn returns_program_options_and_handles_builtin_ones() {
-        let parsed = read(&SIMPLE_TOOL, "-C a --quiet shop").unwrap();
-        assert_eq!(parsed.values(SampleProgramOptionKey::Config), ["a"]);
-        assert!(parsed.has(SampleProgramOptionKey::Quiet));
-        assert_eq!(parsed.positionals, ["shop"]);
+        let options: SimpleOptions = SIMPLE_TOOL.parse(words("-C a --quiet shop -x")).unwrap();
+        assert_eq!(options.lock.config.unwrap(), "a");
+        assert!(options.unlock.quiet);
+        assert_eq!(options.sandbox, "shop");
+        assert_eq!(options.args, ["-x"]);
         for (line, exit) in [
             ("--help", 0),
             ("-h", 0),
@@ -568,9 +429,10 @@ mod tests {
 
     #[test]
     fn subcommands_have_their_own_options() {
-        let parsed = read(&TOOL_WITH_COMMANDS, "lock -C x").unwrap();
-        assert_eq!(parsed.positionals, ["lock"]);
-        assert_eq!(parsed.values(SampleProgramOptionKey::Config), ["x"]);
+        let command = TOOL_WITH_COMMANDS.parse(words("lock -C x")).unwrap();
+        assert!(matches!(command, SampleCommand::Lock(lock) if lock.config.as_deref() == Some("x")));
+        let command = TOOL_WITH_COMMANDS.parse(words("unlock --quiet")).unwrap();
+        assert!(matches!(command, SampleCommand::Unlock(unlock) if unlock.quiet));
         for (line, exit) in [
             ("-V", 0),
             ("lock --help", 0),
@@ -598,6 +460,6 @@ mod tests {
     fn arguments_that_are_not_utf8_are_a_usage_error() {
         use std::os::unix::ffi::OsStringExt;
         let args = vec![OsString::from_vec(vec![b'a', 0xff])];
-        assert_eq!(SIMPLE_TOOL.parse_args(args).unwrap_err(), 2);
+        assert_eq!(SIMPLE_TOOL.check(args).unwrap_err(), 2);
     }
 }

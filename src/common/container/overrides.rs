@@ -43,33 +43,6 @@ impl OverrideOptions {
     }
 }
 
-pub const fn user_option<K: Copy>(key: K) -> CliOption<K> {
-    CliOption::new(
-        key,
-        &["-u", "--user"],
-        "Run as this user instead of the service's user",
-    )
-    .takes("USER[:GROUP]")
-}
-
-pub const fn env_option<K: Copy>(key: K) -> CliOption<K> {
-    CliOption::new(
-        key,
-        &["-e", "--env"],
-        "Add to the service's environment variables; NAME alone passes on your value",
-    )
-    .takes("NAME=VALUE")
-}
-
-pub const fn work_dir_option<K: Copy>(key: K) -> CliOption<K> {
-    CliOption::new(
-        key,
-        &["-w", "--workdir"],
-        "Run in this directory instead of the service's working directory",
-    )
-    .takes("DIR")
-}
-
 /// Changes to a service's settings for one program.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -81,19 +54,6 @@ pub struct ServiceSettingOverrides {
 }
 
 impl ServiceSettingOverrides {
-    /// A variable without `=` gets its value from this process's environment.
-    pub fn from_options(user: Option<&str>, work_dir: Option<&str>, variables: Vec<String>) -> Self {
-        let variable = |text: String| match text.split_once('=') {
-            Some((name, value)) => Some((name.into(), value.into())),
-            None => std::env::var(&text).ok().map(|value| (text, value)),
-        };
-        ServiceSettingOverrides {
-            user: user.map(Into::into),
-            work_dir: work_dir.map(Into::into),
-            environ: variables.into_iter().filter_map(variable).collect(),
-        }
-    }
-
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }

@@ -1,72 +1,40 @@
 //! Command-line options of `lithos_check`.
 
-use common::cli::{CliOption, CliProgramSpec, ManPageContent};
+use std::path::PathBuf;
+
+use common::cli::ShellCompletionKind::Files;
+use common::cli::{CliProgramSpec, ManPageContent, flag, option, options};
 
 use crate::config::master::DEFAULT_PATH;
-use crate::options;
+use crate::options::{CONFIG, SANDBOXES};
 
-/// A command-line option of `lithos_check`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum LithosCheckFlag {
-    /// `--config`
-    Config,
-    /// `--verbose`
-    Verbose,
-    /// `--sandbox`
-    Sandbox,
-    /// `--alternate-config`
-    Alternate,
-    /// `--only`
-    Only,
-    /// `--check-container`
-    Container,
-    /// `--explain`
-    Explain,
+options! {
+    pub struct CheckOptions {
+        master: PathBuf = CONFIG,
+        /// Print the hostname and IP address of the host
+        verbose: bool = flag(&["-v", "--verbose"]),
+        alternates: Vec<AlternateOption>,
+        /// Check only this sandbox and its conflicts with the others
+        only: Option<String> = option(&["--only"], "NAME").complete(SANDBOXES),
+        /// Check only this container file; no host configuration is needed
+        container_files: Vec<String> = option(&["--check-container"], "FILE").complete(Files),
+        /// Print a container's setup (mounts, IDs, capabilities, limits) without starting it; give SANDBOX/PROCESS or
+        /// SANDBOX/PROCESS.NUMBER
+        explain: Vec<String> = option(&["--explain"], "CONTAINER"),
+    }
 }
 
-const FLAGS: &[CliOption<LithosCheckFlag>] = &[
-    options::config(LithosCheckFlag::Config),
-    options::verbose(
-        LithosCheckFlag::Verbose,
-        "Print the hostname and IP address of the host",
-    ),
-    CliOption::new(
-        LithosCheckFlag::Sandbox,
-        &["--sandbox", "--sandbox-name", "-T", "--tree", "--subtree-name"],
-        "Select the sandbox for the following --alternate-config",
-    )
-    .takes("NAME"),
-    CliOption::new(
-        LithosCheckFlag::Alternate,
-        &["--alternate-config"],
-        "Check this processes file instead of the sandbox's current one",
-    )
-    .takes("FILE"),
-    CliOption::new(
-        LithosCheckFlag::Only,
-        &["--only"],
-        "Check only this sandbox and its conflicts with the others",
-    )
-    .takes("NAME"),
-    CliOption::new(
-        LithosCheckFlag::Container,
-        &["--check-container"],
-        "Check only this container file; no host configuration is needed",
-    )
-    .takes("FILE"),
-    CliOption::new(
-        LithosCheckFlag::Explain,
-        &["--explain"],
-        "Print a container's setup (mounts, IDs, capabilities, limits) without starting it; give \
-         SANDBOX/PROCESS or SANDBOX/PROCESS.NUMBER",
-    )
-    .takes("CONTAINER"),
-];
+options! {
+    pub enum AlternateOption {
+        /// Select the sandbox for the following --alternate-config
+        Sandbox(String) = option(&["--sandbox", "--sandbox-name", "-T", "--tree", "--subtree-name"], "NAME")
+            .complete(SANDBOXES),
+        /// Check this processes file instead of the sandbox's current one
+        File(PathBuf) = option(&["--alternate-config"], "FILE").complete(Files),
+    }
+}
 
-/// Command-line definition and manual page of `lithos_check`.
-pub const TOOL: CliProgramSpec<LithosCheckFlag> = CliProgramSpec {
-    flags: FLAGS,
-    value_completions: options::VALUE_COMPLETIONS,
+pub const TOOL: CliProgramSpec = CliProgramSpec {
     manual: ManPageContent {
         section: 8,
         description: &[
@@ -93,7 +61,7 @@ pub const TOOL: CliProgramSpec<LithosCheckFlag> = CliProgramSpec {
         ],
         see_also: &["lithos_switch(8)", "lithos_tree(8)"],
     },
-    ..CliProgramSpec::new(
+    ..CliProgramSpec::of::<CheckOptions>(
         "lithos_check",
         "validates the configuration and images before they are used",
     )

@@ -11,7 +11,6 @@ mod simulated_root;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use common::cli::ParsedArgs;
 use common::cli::output::{print, print_stderr};
 use common::daemon::syslog;
 use sys::calendar::UtcDateTime;
@@ -19,9 +18,8 @@ use sys::cgroup::CgroupManager;
 use sys::error_hint::with_os_error_hint;
 use sys::netlink::NetlinkSocket;
 
-use self::flags::{LithosCheckFlag, TOOL};
+use self::flags::{AlternateOption, CheckOptions, TOOL};
 use self::simulated_root::ContainerSetupProblem;
-use crate::config::master::DEFAULT_PATH;
 use crate::config::{
     self, ConfiguredProcess, ConfiguredProcessKind, LithosContainerConfig, LithosMasterConfig,
     ProcessesFileConfig, SandboxConfig, sandboxes,
@@ -37,36 +35,28 @@ use crate::{image, policy, tree};
 
 /// Entry point of `lithos_check`. Returns the exit code.
 pub fn main() -> i32 {
-    TOOL.run(|parsed| Ok::<i32, String>(run(&parsed)))
+    TOOL.main(|options| Ok::<i32, String>(run(&options)))
 }
 
-fn run(parsed: &ParsedArgs<LithosCheckFlag>) -> i32 {
+fn run(options: &CheckOptions) -> i32 {
     let mut report = ConfigCheckReport::default();
-    let files = parsed.values(LithosCheckFlag::Container);
-    let explained = parsed.values(LithosCheckFlag::Explain);
-    if files.is_empty() && explained.is_empty() {
-        check_node_config(parsed, &mut report);
+    if !options.explain.is_empty() {
+        explain_containers(options, &mut report);
+    } else if options.container_files.is_empty() {
+        check_node_config(options, &mut report);
     }
-    if !explained.is_empty() {
-        explain_containers(parsed, &explained, &mut report);
-    }
-    for file in files {
-        check_container_file(&file, &mut report);
+    for file in &options.container_files {
+        check_container_file(file, &mut report);
     }
     report.finish()
 }
 
-/// Prints the resolved setup of each container in `names`, for `--explain`.
-fn explain_containers(
-    parsed: &ParsedArgs<LithosCheckFlag>,
-    names: &[String],
-    report: &mut ConfigCheckReport,
-) {
-    let path = PathBuf::from(parsed.last(LithosCheckFlag::Config).unwrap_or(DEFAULT_PATH));
-    let alternates = alternate_configs(parsed, report);
-    for name in names {
+/// Prints the resolved setup of each container that `--explain` names.
+fn explain_containers(options: &CheckOptions, report: &mut ConfigCheckReport) {
+    let alternates = alternate_configs(options, report);
+    for name in &options.explain {
         let sandbox = name.split('/').next().unwrap_or_default();
-        match explain::explain(&path, name, alternates.get(sandbox)) {
+        match explain::explain(&options.master, name, alternates.get(sandbox)) {
             Ok(plan) => {
                 let _ = print(&plan);
             }
@@ -145,9 +135,9 @@ fn check_container_file(file: &str, report: &mut ConfigCheckReport) {
 }
 
 /// Checks the host's `master.yaml`, and all sandbox files and processes files that it refers to.
-fn check_node_config(parsed: &ParsedArgs<LithosCheckFlag>, report: &mut ConfigCheckReport) {
-    let path = PathBuf::from(parsed.last(LithosCheckFlag::Config).unwrap_or(DEFAULT_PATH));
-    let alternates = alternate_configs(parsed, report);
+fn check_node_config(options: &CheckOptions, report: &mut ConfigCheckReport) {
+    let path = options.master.clone();
+    let alternates = alternate_configs(options, report);
     host::check_required_programs(report);
     let master: LithosMasterConfig = match config::read(&path) {
         Ok(master) => master,
@@ -161,7 +151,7 @@ fn check_node_config(parsed: &ParsedArgs<LithosCheckFlag>, report: &mut ConfigCh
         ));
     }
     host::check_host(&master, report);
-    if parsed.has(LithosCheckFlag::Verbose) {
+    if options.verbose {
         let _ = print(&host::describe_hostname());
     }
     let dir = master.sandboxes_dir(&path);
@@ -181,7 +171,7 @@ fn check_node_config(parsed: &ParsedArgs<LithosCheckFlag>, report: &mut ConfigCh
             "{file} is ignored: the name of a sandbox file must end with .yaml"
         ));
     }
-    let only = parsed.last(LithosCheckFlag::Only);
+    let only = options.only.as_deref();
     let is_selected = |name: &str| only.is_none_or(|only| only == name);
     if let Some(selected) = files.iter().find(|file| only == Some(&file.name)) {
         // Sandboxes on one bridge compete for addresses, and `app` and `app.web` for the name of a log.
@@ -261,23 +251,16 @@ fn warn_about_blocked_starts(
 
 /// Returns the processes files given with `--alternate-config`, by sandbox name. Each file belongs to the
 /// sandbox that the preceding `--sandbox` option names.
-fn alternate_configs(
-    parsed: &ParsedArgs<LithosCheckFlag>,
-    report: &mut ConfigCheckReport,
-) -> BTreeMap<String, PathBuf> {
+fn alternate_configs(options: &CheckOptions, report: &mut ConfigCheckReport) -> BTreeMap<String, PathBuf> {
     let mut configs = BTreeMap::new();
     let mut sandbox = None;
-    for (key, value) in &parsed.options {
-        let value = value.clone().unwrap_or_default();
-        match (key, &sandbox) {
-            (LithosCheckFlag::Sandbox, _) => sandbox = Some(value),
-            (LithosCheckFlag::Alternate, Some(name)) => {
-                configs.insert(name.clone(), value.into());
-            }
-            (LithosCheckFlag::Alternate, None) => {
+    for option in &options.alternates {
+        match (option, sandbox) {
+            (AlternateOption::Sandbox(name), _) => sandbox = Some(name),
+            (AlternateOption::File(file), Some(name)) => _ = configs.insert(name.clone(), file.clone()),
+            (AlternateOption::File(_), None) => {
                 report.error("--alternate-config needs --sandbox NAME before it")
             }
-            _ => {}
         }
     }
     configs

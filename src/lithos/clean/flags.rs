@@ -1,85 +1,65 @@
 //! Command-line options of `lithos_clean`.
 
-use common::cli::{CliOption, CliProgramSpec, ManPageContent};
+use std::path::PathBuf;
+use std::time::Duration;
 
-use crate::options;
+use common::cli::{CliProgramSpec, ManPageContent, flag, option, options};
+use common::config::duration;
 
-/// A command-line option of `lithos_clean`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[allow(missing_docs)]
-pub enum LithosCleanFlag {
-    Master,
-    Used,
-    Unused,
-    Delete,
-    Days,
-    Min,
-    Max,
-    Recent,
-    Only,
-    Logs,
-    Verbose,
+use super::image_dir::normalize_name;
+use crate::options::{CONFIG, SANDBOXES};
+
+options! {
+    pub struct ImageCleanupOptions {
+        master: PathBuf = CONFIG,
+        actions: Vec<ImageCleanupAction>,
+        retention: ImageRetentionPolicy,
+        /// Keep directories that were created or modified within this period, such as 1h or 2days
+        keep_recent: Option<Duration> = option(&["--keep-recent"], "DELTA")
+            => |text| duration::parse(text).map_err(|e| format!("--keep-recent: {e}")),
+        /// Consider only the image with this name; can be repeated
+        only: Vec<PathBuf> = option(&["--only"], "NAME").complete(SANDBOXES)
+            => |name| Ok::<_, String>(normalize_name(name.as_ref())),
+        /// Also list or delete rotated history files that contain no kept version
+        clean_logs: bool = flag(&["--clean-logs"]),
+        /// Print each deletion with a timestamp
+        verbose: bool = flag(&["-v", "--verbose"]),
+    }
+
+    /// Policy for keeping the images of earlier versions.
+    #[derive(Copy, PartialEq, Eq)]
+    pub struct ImageRetentionPolicy {
+        /// Keep the versions that were active within the last DAYS days
+        days: Option<u32> = option(&["-D", "--history-days"], "DAYS"),
+        /// Keep at least NUM versions, regardless of their age (default: 0)
+        min: u32 = option(&["--vmin", "--versions-min"], "NUM").default("0"),
+        /// Keep at most NUM versions, regardless of their age (default: 1000)
+        max: u32 = option(&["--vmax", "--versions-max"], "NUM").default("1000"),
+    }
 }
 
-const FLAGS: &[CliOption<LithosCleanFlag>] = &[
-    options::config(LithosCleanFlag::Master),
-    CliOption::new(
-        LithosCleanFlag::Used,
-        &["--used"],
-        "List the images that are in use (default)",
-    ),
-    CliOption::new(
-        LithosCleanFlag::Unused,
-        &["--unused"],
-        "List the images that are not in use",
-    ),
-    CliOption::new(
-        LithosCleanFlag::Delete,
-        &["--delete-unused"],
-        "Delete the images that --unused lists",
-    ),
-    CliOption::new(
-        LithosCleanFlag::Days,
-        &["-D", "--history-days"],
-        "Keep the versions that were active within the last DAYS days",
-    )
-    .takes("DAYS"),
-    CliOption::new(
-        LithosCleanFlag::Min,
-        &["--vmin", "--versions-min"],
-        "Keep at least NUM versions, regardless of their age (default: 0)",
-    )
-    .takes("NUM"),
-    CliOption::new(
-        LithosCleanFlag::Max,
-        &["--vmax", "--versions-max"],
-        "Keep at most NUM versions, regardless of their age (default: 1000)",
-    )
-    .takes("NUM"),
-    CliOption::new(
-        LithosCleanFlag::Recent,
-        &["--keep-recent"],
-        "Keep directories that were created or modified within this period, such as 1h or 2days",
-    )
-    .takes("DELTA"),
-    CliOption::new(
-        LithosCleanFlag::Only,
-        &["--only"],
-        "Consider only the image with this name; can be repeated",
-    )
-    .takes("NAME"),
-    CliOption::new(
-        LithosCleanFlag::Logs,
-        &["--clean-logs"],
-        "Also list or delete rotated history files that contain no kept version",
-    ),
-    options::verbose(LithosCleanFlag::Verbose, "Print each deletion with a timestamp"),
-];
+options! {
+    #[derive(Copy, PartialEq, Eq)]
+    pub enum ImageCleanupAction {
+        /// List the images that are in use (default)
+        ListUsed = flag(&["--used"]),
+        /// List the images that are not in use
+        ListUnused = flag(&["--unused"]),
+        /// Delete the images that --unused lists
+        Delete = flag(&["--delete-unused"]),
+    }
+}
 
-/// Command-line definition and manual page of `lithos_clean`.
-pub const TOOL: CliProgramSpec<LithosCleanFlag> = CliProgramSpec {
-    flags: FLAGS,
-    value_completions: options::VALUE_COMPLETIONS,
+impl ImageCleanupOptions {
+    pub fn action(&self) -> ImageCleanupAction {
+        self.actions
+            .first()
+            .copied()
+            .unwrap_or(ImageCleanupAction::ListUsed)
+    }
+}
+
+pub const TOOL: CliProgramSpec = CliProgramSpec {
     manual: ManPageContent {
         section: 8,
         description: &[
@@ -115,5 +95,8 @@ pub const TOOL: CliProgramSpec<LithosCleanFlag> = CliProgramSpec {
         )],
         see_also: &["lithos_tree(8)", "lithos_switch(8)"],
     },
-    ..CliProgramSpec::new("lithos_clean", "lists and deletes images that are no longer used")
+    ..CliProgramSpec::of::<ImageCleanupOptions>(
+        "lithos_clean",
+        "lists and deletes images that are no longer used",
+    )
 };

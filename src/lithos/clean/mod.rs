@@ -13,111 +13,34 @@ mod usage;
 use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
-use common::cli::ParsedArgs;
 use common::cli::output::{print, print_stderr};
-use common::config::duration;
 use sys::calendar::UtcDateTime;
 use sys::error_hint::with_os_error_hint;
 use sys::fs::lock_file;
 use sys::path::ConfinedRootDir;
 
-use self::flags::{LithosCleanFlag, TOOL};
+use self::flags::{ImageCleanupAction, ImageCleanupOptions, TOOL};
 use self::image_dir::ImageDirKeepList;
 use self::protected::CleanupProtectedPaths;
-use self::retention::ImageRetentionPolicy;
-use crate::config::master;
 use crate::image::base::base_image_name;
 
 /// Temporary name of an image while it is being deleted.
 const PENDING_DELETE_NAME: &str = ".deleting";
 
-/// The operation selected on the command line.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum ImageCleanupAction {
-    ListUsed,
-    ListUnused,
-    Delete,
-}
-
-/// Parsed command line of `lithos_clean`.
-struct ImageCleanupOptions {
-    master: String,
-    action: ImageCleanupAction,
-    rules: ImageRetentionPolicy,
-    /// Images created or modified within this period are kept (`--keep-recent`).
-    keep_recent: Option<Duration>,
-    /// Image names to restrict the operation to (`--only`). Empty means all images.
-    only: Vec<PathBuf>,
-    clean_logs: bool,
-    verbose: bool,
-}
-
 /// Runs `lithos_clean` and returns its exit code.
 pub fn main() -> i32 {
-    TOOL.run(|parsed| match parse_options(&parsed) {
-        Ok(options) => run(&options),
-        Err(message) => Ok(TOOL.usage_error(&message)),
-    })
-}
-
-fn parse_options(parsed: &ParsedArgs<LithosCleanFlag>) -> Result<ImageCleanupOptions, String> {
-    let actions = [
-        (LithosCleanFlag::Used, ImageCleanupAction::ListUsed),
-        (LithosCleanFlag::Unused, ImageCleanupAction::ListUnused),
-        (LithosCleanFlag::Delete, ImageCleanupAction::Delete),
-    ];
-    let mut selected = actions.into_iter().filter(|(key, _)| parsed.has(*key));
-    let action = selected
-        .next()
-        .map_or(ImageCleanupAction::ListUsed, |(_, action)| action);
-    if selected.next().is_some() {
-        return Err("only one of --used, --unused and --delete-unused can be given".to_string());
-    }
-    let recent = parsed
-        .last(LithosCleanFlag::Recent)
-        .map(duration::parse)
-        .transpose();
-    let recent = recent.map_err(|e| format!("--keep-recent: {e}"))?;
-    Ok(ImageCleanupOptions {
-        master: parsed
-            .last(LithosCleanFlag::Master)
-            .unwrap_or(master::DEFAULT_PATH)
-            .to_string(),
-        action,
-        rules: ImageRetentionPolicy {
-            days: parse_number(parsed, LithosCleanFlag::Days, "--history-days")?,
-            min: parse_number(parsed, LithosCleanFlag::Min, "--versions-min")?.unwrap_or(0),
-            max: parse_number(parsed, LithosCleanFlag::Max, "--versions-max")?.unwrap_or(1000),
-        },
-        keep_recent: recent,
-        only: parsed
-            .values(LithosCleanFlag::Only)
-            .iter()
-            .map(|name| image_dir::normalize_name(name.as_ref()))
-            .collect(),
-        clean_logs: parsed.has(LithosCleanFlag::Logs),
-        verbose: parsed.has(LithosCleanFlag::Verbose),
-    })
-}
-
-fn parse_number(
-    parsed: &ParsedArgs<LithosCleanFlag>,
-    key: LithosCleanFlag,
-    name: &str,
-) -> Result<Option<u32>, String> {
-    let parse = |text: &str| {
-        text.parse()
-            .map_err(|_| format!("{name} {text}: expected a number"))
-    };
-    parsed.last(key).map(parse).transpose()
+    TOOL.main(|options| run(&options))
 }
 
 /// Processes every image directory and returns the exit code: 0 on success, 1 if a directory was skipped
 /// because of an error, and 2 if a directory could not be listed or cleaned.
 fn run(options: &ImageCleanupOptions) -> Result<i32, String> {
-    let (image_dirs, protected) = usage::scan_image_dirs(Path::new(&options.master), Some(&options.rules))?;
+    if options.actions.iter().any(|action| *action != options.action()) {
+        return Ok(TOOL.usage_error("only one of --used, --unused and --delete-unused can be given"));
+    }
+    let (image_dirs, protected) = usage::scan_image_dirs(&options.master, Some(&options.retention))?;
     let mut exit = 0;
     let is_selected = |image_dir: &&ImageDirKeepList| {
         options.only.is_empty() || options.only.iter().any(|name| image_dir.dir.join(name).exists())
@@ -141,7 +64,7 @@ fn clean(
     image_dir: &ImageDirKeepList,
     protected: &CleanupProtectedPaths,
 ) -> i32 {
-    let result = match options.action {
+    let result = match options.action() {
         ImageCleanupAction::ListUsed => image_dir
             .used
             .iter()
@@ -168,7 +91,7 @@ fn list_or_delete_unused(
         .map_err(|e| format!("cannot open the directory: {e}; check image-dir in the sandbox file"))?;
     // verwalter and a timer can both start `lithos_clean`, and all deletions share `PENDING_DELETE_NAME`.
     // NFS cannot lock a directory, so a failure to lock is ignored.
-    let _lock = (options.action == ImageCleanupAction::Delete)
+    let _lock = (options.action() == ImageCleanupAction::Delete)
         .then(|| File::open(&image_dir.dir).and_then(lock_file));
     let since = options
         .keep_recent
@@ -189,7 +112,7 @@ fn list_or_delete_unused(
     let is_unused = |image: &&PathBuf| !image_dir.uses(image) && !protected.protects(&image_dir.dir, image);
     let is_selected = |image: &&PathBuf| options.only.is_empty() || options.only.contains(image);
     for image in images.iter().filter(is_selected).filter(is_unused) {
-        match options.action {
+        match options.action() {
             // Deletion is slow, so an image may have come back into use since the initial scan.
             ImageCleanupAction::Delete
                 if !is_still_unused(options, image_dir, image)? || base_images()?.contains(image) => {}
@@ -208,7 +131,7 @@ fn is_still_unused(
     image_dir: &ImageDirKeepList,
     image: &Path,
 ) -> Result<bool, String> {
-    let (image_dirs, protected) = usage::scan_image_dirs(Path::new(&options.master), None)?;
+    let (image_dirs, protected) = usage::scan_image_dirs(&options.master, None)?;
     let current = image_dirs.iter().find(|current| current.dir == image_dir.dir);
     let is_unused = |current: &ImageDirKeepList| {
         current.should_clean(!options.only.is_empty()) == Ok(true) && !current.uses(image)
@@ -240,11 +163,11 @@ fn delete(root: &ConfinedRootDir, image_dir: &ImageDirKeepList, image: &Path) ->
 /// Lists or deletes the rotated deployment history files that are no longer needed. A file is not needed if
 /// the retention policy keeps none of the versions in it.
 fn list_or_delete_logs(options: &ImageCleanupOptions, image_dir: &ImageDirKeepList) -> Result<(), String> {
-    if !options.clean_logs || options.action == ImageCleanupAction::ListUsed {
+    if !options.clean_logs || options.action() == ImageCleanupAction::ListUsed {
         return Ok(());
     }
     for log in &image_dir.unneeded_logs {
-        match options.action {
+        match options.action() {
             ImageCleanupAction::Delete => match std::fs::remove_file(log) {
                 Err(e) if e.kind() == ErrorKind::NotFound => {}
                 Err(e) => return Err(format!("cannot delete {log:?}: {e}")),

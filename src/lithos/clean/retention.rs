@@ -5,20 +5,10 @@
 
 use std::collections::BTreeSet;
 
+use super::flags::ImageRetentionPolicy;
 use crate::history::{DeploymentHistory, ParsedDeploymentHistoryLine};
 
 const SECONDS_PER_DAY: i64 = 86_400;
-
-/// Policy for keeping the images of earlier versions.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ImageRetentionPolicy {
-    /// Keep versions that were active within this many days.
-    pub days: Option<u32>,
-    /// Minimum number of versions to keep.
-    pub min: u32,
-    /// Maximum number of versions to keep.
-    pub max: u32,
-}
 
 /// The result of applying a retention policy to a deployment history.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -10,9 +10,10 @@ use serde_derive::Deserialize;
 use sys::calendar;
 use sys::path::ConfinedRootDir;
 
+use super::flags::ImageRetentionPolicy;
 use super::image_dir::{ImageDirKeepList, normalize_name};
 use super::protected::CleanupProtectedPaths;
-use super::retention::{self, ImageRetentionPolicy};
+use super::retention;
 use crate::config::sandboxes::{self, SandboxConfigFileRef};
 use crate::config::{self, LithosMasterConfig, ProcessesFileConfig, SandboxConfig};
 use crate::image::base::base_image_name;

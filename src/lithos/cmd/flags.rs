@@ -1,63 +1,31 @@
 //! Command-line options of `lithos_cmd`. Option parsing stops at the first positional argument, so that later
 //! options go to the command.
 
-use common::cli::{
-    CliOption, CliProgramSpec, ManPageContent, PositionalArg, PositionalArgArity, ShellCompletionKind,
-};
-use common::container::overrides;
+use std::path::PathBuf;
 
-use crate::options;
+use common::cli::{CliProgramSpec, ManPageContent, option, options, positional};
+use common::container::overrides::OverrideOptions;
 
-/// A command-line option of `lithos_cmd`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum LithosCmdFlag {
-    /// `--master`
-    Master,
-    /// `--image`
-    Image,
-    /// `--log-stderr`
-    LogStderr,
-    /// `--log-level`
-    LogLevel,
-    User,
-    Env,
-    WorkDir,
+use crate::options::{LogOptions, MASTER, SANDBOX};
+
+options! {
+    pub struct CmdOptions {
+        master: PathBuf = MASTER,
+        /// Run /config/NAME.yaml from this image, without an entry in the processes file. `current` is the image that
+        /// the sandbox runs on this node
+        image: Option<String> = option(&["--image"], "IMAGE"),
+        overrides: OverrideOptions,
+        log: LogOptions,
+        /// Name of the sandbox
+        sandbox: String = SANDBOX,
+        /// Name of an entry with kind: Command in the processes file
+        name: String = positional("name"),
+        /// Additional arguments for the program
+        args: Vec<String> = positional("args").command_line(),
+    }
 }
 
-/// Command-line definition and manual page of `lithos_cmd`.
-pub const TOOL: CliProgramSpec<LithosCmdFlag> = CliProgramSpec {
-    flags: &[
-        options::master(LithosCmdFlag::Master),
-        CliOption::new(
-            LithosCmdFlag::Image,
-            &["--image"],
-            "Run /config/NAME.yaml from this image, without an entry in the processes file. \
-             `current` is the image that the sandbox runs on this node",
-        )
-        .takes("IMAGE"),
-        overrides::user_option(LithosCmdFlag::User),
-        overrides::env_option(LithosCmdFlag::Env),
-        overrides::work_dir_option(LithosCmdFlag::WorkDir),
-        options::log_stderr(LithosCmdFlag::LogStderr),
-        options::log_level(LithosCmdFlag::LogLevel),
-    ],
-    positionals: &[
-        options::sandbox("Name of the sandbox"),
-        PositionalArg {
-            name: "name",
-            arity: PositionalArgArity::Required,
-            help: "Name of an entry with kind: Command in the processes file",
-            completion: ShellCompletionKind::Nothing,
-        },
-        PositionalArg {
-            name: "args",
-            arity: PositionalArgArity::Rest,
-            help: "Additional arguments for the program",
-            completion: ShellCompletionKind::Nothing,
-        },
-    ],
-    stop_at_first_positional: true,
-    value_completions: options::VALUE_COMPLETIONS,
+pub const TOOL: CliProgramSpec = CliProgramSpec {
     manual: ManPageContent {
         section: 8,
         description: &[
@@ -91,5 +59,5 @@ pub const TOOL: CliProgramSpec<LithosCmdFlag> = CliProgramSpec {
         )],
         see_also: &["lithos_tree(8)", "lithos_check(8)", "lithos_knot(8)"],
     },
-    ..CliProgramSpec::new("lithos_cmd", "runs a one-off command in a sandbox")
+    ..CliProgramSpec::of::<CmdOptions>("lithos_cmd", "runs a one-off command in a sandbox")
 };

@@ -16,8 +16,8 @@ use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use common::cli::ParsedArgs;
 use common::cli::output::print_stderr;
+use common::cli::{ToArgs, process_args};
 use common::container::overrides::{OVERRIDES_VARIABLE, ServiceSettingOverrides};
 use common::daemon::executable;
 use sys::error_hint::with_os_error_hint;
@@ -26,15 +26,17 @@ use sys::fs::FileLock;
 use sys::poll::{self, SignalReceiver};
 use sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags};
 
-use self::flags::{LithosCmdFlag, TOOL};
+use self::flags::{CmdOptions, TOOL};
 use crate::boot_delay::BootDelayFiles;
 use crate::config::{self, ConfiguredProcessKind, LithosMasterConfig, ProcessesFileConfig, SandboxConfig};
 use crate::instance::{ContainerInstanceConfig, ContainerInstanceName};
 use crate::knot::message::{
     self, ContainerExitStatus, DIE_WITH_TREE, INSTANCE, KnotStartChannelMessage, START_FD,
 };
+use crate::knot::options::identifying_arguments;
 use crate::knot::setup::{cgroup, inherited, scratch, state};
 use crate::log::umask;
+use crate::running::KNOT_PROCESS_NAME;
 use crate::tree::containers::cleanup::ContainerCleaner;
 
 /// Exit code when the command could not be run or has no usable exit status.
@@ -57,11 +59,11 @@ pub fn main() -> i32 {
     }
     inherited::reset_attributes();
     inherited::reset_oom_score();
-    let parsed = match TOOL.parse_process_args() {
-        Ok(parsed) => parsed,
+    let options = match TOOL.parse(process_args()) {
+        Ok(options) => options,
         Err(code) => return code,
     };
-    match OneOffCommand::from_args(&parsed).and_then(|command| command.run()) {
+    match OneOffCommand::from_options(options).and_then(|command| command.run()) {
         Ok(code) => code,
         Err(e) => {
             print_stderr(&format!("Fatal error: {}\n", with_os_error_hint(&e)));
@@ -128,11 +130,13 @@ struct OneOffCommand {
 }
 
 impl OneOffCommand {
-    fn from_args(parsed: &ParsedArgs<LithosCmdFlag>) -> Result<OneOffCommand, String> {
-        let mut words = parsed.positionals.iter();
-        let (Some(sandbox), Some(entry)) = (words.next(), words.next()) else {
-            return Err("a sandbox name and a command name are required".into());
-        };
+    fn from_options(options: CmdOptions) -> Result<OneOffCommand, String> {
+        let CmdOptions {
+            master: path,
+            sandbox,
+            name: entry,
+            ..
+        } = &options;
         for word in [sandbox, entry] {
             if !is_valid_name(word) {
                 return Err(format!(
@@ -140,11 +144,6 @@ impl OneOffCommand {
                 ));
             }
         }
-        let path = Path::new(
-            parsed
-                .last(LithosCmdFlag::Master)
-                .unwrap_or(config::master::DEFAULT_PATH),
-        );
         let master: LithosMasterConfig = config::read(path).map_err(|e| e.to_string())?;
         let file = master.sandbox_file(sandbox, path);
         let settings: SandboxConfig = config::read(&file).map_err(|e| e.to_string())?;
@@ -157,7 +156,7 @@ impl OneOffCommand {
                 "sandbox {sandbox} has not started since the reboot; try again after its boot delay or the next lithos switch"
             ));
         }
-        let (mut instance, addresses) = match parsed.last(LithosCmdFlag::Image) {
+        let (mut instance, addresses) = match options.image.as_deref() {
             Some(CURRENT_IMAGE) => (
                 ContainerInstanceConfig::command(&current_image(&file)?, entry),
                 Vec::new(),
@@ -178,19 +177,17 @@ impl OneOffCommand {
         }
         let name = ContainerInstanceName::command(sandbox, entry, std::process::id());
         let json = instance.to_json();
-        let argv = knot_arguments(parsed, path, &name, &json, words.as_slice());
+        let mut argv = vec![KNOT_PROCESS_NAME.into()];
+        argv.extend(identifying_arguments(&name.to_string(), path, &json));
+        let words = [options.log.to_args(), vec!["--".into()], options.args].concat();
+        argv.extend(words.into_iter().map(OsString::from));
         Ok(OneOffCommand {
             master,
             name,
             argv,
             instance_json: json,
-            overrides: ServiceSettingOverrides::from_options(
-                parsed.last(LithosCmdFlag::User),
-                parsed.last(LithosCmdFlag::WorkDir),
-                parsed.values(LithosCmdFlag::Env),
-            )
-            .or_inherited()?,
-            knot_path: executable::sibling("lithos_knot")?,
+            overrides: options.overrides.resolve().or_inherited()?,
+            knot_path: executable::sibling(KNOT_PROCESS_NAME)?,
             _address_reservation: reservation,
         })
     }
@@ -403,35 +400,6 @@ fn all_children_exited() -> io::Result<bool> {
             Err(e) => return Err(e),
         }
     }
-}
-
-fn knot_arguments(
-    parsed: &ParsedArgs<LithosCmdFlag>,
-    master: &Path,
-    name: &ContainerInstanceName,
-    json: &str,
-    rest: &[String],
-) -> Vec<OsString> {
-    let mut argv: Vec<OsString> = vec![
-        "lithos_knot".into(),
-        "--name".into(),
-        name.to_string().into(),
-        "--master".into(),
-        master.into(),
-        "--config".into(),
-        ContainerInstanceConfig::redact_variables(json)
-            .unwrap_or_else(|| json.into())
-            .into(),
-    ];
-    if parsed.has(LithosCmdFlag::LogStderr) {
-        argv.push("--log-stderr".into());
-    }
-    if let Some(level) = parsed.last(LithosCmdFlag::LogLevel) {
-        argv.extend(["--log-level".into(), level.into()]);
-    }
-    argv.push("--".into());
-    argv.extend(rest.iter().map(OsString::from));
-    argv
 }
 
 fn is_valid_name(text: &str) -> bool {

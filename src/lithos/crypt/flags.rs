@@ -1,99 +1,70 @@
 //! Command-line options of `lithos_crypt`.
 
-use common::cli::{
-    CliOption, CliProgramSpec, CliSubcommandSpec, ManPageContent, PositionalArg, PositionalArgArity,
-    ShellCompletionKind,
-};
+use std::path::PathBuf;
 
-/// A command-line option of `lithos_crypt`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum LithosCryptFlag {
-    /// `--key-file`
-    File,
-    /// `--data`
-    Data,
-    /// `--namespace`
-    Namespace,
+use common::cli::ShellCompletionKind::Files;
+use common::cli::{CliOption, CliProgramSpec, ManPageContent, PositionalArg, option, options, positional};
+
+const PUBLIC_KEY: CliOption = option(&["-k", "--key-file"], "PUB")
+    .help("OpenSSH public key file (ssh-ed25519), usually a .pub file")
+    .complete(Files);
+const PRIVATE_KEY: CliOption = option(&["-i", "--key-file"], "PRIV")
+    .help("OpenSSH private key file without a passphrase; may contain several keys")
+    .complete(Files);
+const SECRET: CliOption =
+    option(&["-d", "--data"], "SECRET").help("The encrypted secret (default: read from standard input)");
+const IMAGE: PositionalArg = positional("IMAGE")
+    .help("Image directory, or a squashfs or erofs image file")
+    .complete(Files);
+
+options! {
+    pub struct EncryptOptions {
+        key_file: PathBuf = PUBLIC_KEY,
+        /// The value to encrypt (default: read from standard input, without the trailing newline)
+        data: Option<String> = option(&["-d", "--data"], "TEXT"),
+        /// Only sandboxes that list this namespace can use the secret (default: the empty namespace)
+        namespace: String = option(&["-n", "--namespace"], "NS").default(""),
+    }
+
+    pub struct DecryptOptions {
+        key_file: PathBuf = PRIVATE_KEY,
+        data: Option<String> = SECRET,
+    }
+
+    pub struct CheckKeyOptions {
+        key_file: PathBuf = PUBLIC_KEY,
+        data: Option<String> = SECRET,
+    }
+
+    pub struct SignOptions {
+        key_file: PathBuf = PRIVATE_KEY,
+        image: PathBuf = IMAGE,
+    }
+
+    pub struct VerifyOptions {
+        key_file: PathBuf = PUBLIC_KEY,
+        image: PathBuf = IMAGE,
+    }
 }
 
-const PUBLIC: CliOption<LithosCryptFlag> = CliOption::new(
-    LithosCryptFlag::File,
-    &["-k", "--key-file"],
-    "OpenSSH public key file (ssh-ed25519), usually a .pub file",
-)
-.takes("PUB");
-const PRIVATE: CliOption<LithosCryptFlag> = CliOption::new(
-    LithosCryptFlag::File,
-    &["-i", "--key-file"],
-    "OpenSSH private key file without a passphrase; may contain several keys",
-)
-.takes("PRIV");
-const SECRET: CliOption<LithosCryptFlag> = CliOption::new(
-    LithosCryptFlag::Data,
-    &["-d", "--data"],
-    "The encrypted secret (default: read from standard input)",
-)
-.takes("SECRET");
-const TEXT: CliOption<LithosCryptFlag> = CliOption::new(
-    LithosCryptFlag::Data,
-    &["-d", "--data"],
-    "The value to encrypt (default: read from standard input, without the trailing newline)",
-)
-.takes("TEXT");
-const NAMESPACE: CliOption<LithosCryptFlag> = CliOption::new(
-    LithosCryptFlag::Namespace,
-    &["-n", "--namespace"],
-    "Only sandboxes that list this namespace can use the secret (default: the empty namespace)",
-)
-.takes("NS");
+options! {
+    pub enum CryptCommand {
+        /// Encrypt a secret with a public key and print the result
+        "encrypt" => Encrypt(EncryptOptions),
+        /// Decrypt a secret for debugging; print it on standard output and its namespace on standard error
+        "decrypt" => Decrypt(DecryptOptions),
+        /// Check that a secret was encrypted for this key, without decrypting it
+        "check-key" => CheckKey(CheckKeyOptions),
+        /// Sign an image for sandboxes that set image-keys; writes IMAGE.sig next to the image
+        "sign" => Sign(SignOptions),
+        /// Verify the signature of an image against its entire contents
+        "verify" => Verify(VerifyOptions),
+    }
+}
 
-const IMAGE: PositionalArg = PositionalArg {
-    name: "IMAGE",
-    arity: PositionalArgArity::Required,
-    help: "Image directory, or a squashfs or erofs image file",
-    completion: ShellCompletionKind::Files,
-};
-
-/// Command-line definition and manual page of `lithos_crypt`.
-pub const TOOL: CliProgramSpec<LithosCryptFlag> = CliProgramSpec {
-    commands: &[
-        CliSubcommandSpec {
-            name: "encrypt",
-            about: "Encrypt a secret with a public key and print the result",
-            flags: &[PUBLIC, TEXT, NAMESPACE],
-            positionals: &[],
-        },
-        CliSubcommandSpec {
-            name: "decrypt",
-            about: "Decrypt a secret for debugging; print it on standard output and its namespace on standard error",
-            flags: &[PRIVATE, SECRET],
-            positionals: &[],
-        },
-        CliSubcommandSpec {
-            name: "check-key",
-            about: "Check that a secret was encrypted for this key, without decrypting it",
-            flags: &[PUBLIC, SECRET],
-            positionals: &[],
-        },
-        CliSubcommandSpec {
-            name: "sign",
-            about: "Sign an image for sandboxes that set image-keys; writes IMAGE.sig next to the image",
-            flags: &[PRIVATE],
-            positionals: &[IMAGE],
-        },
-        CliSubcommandSpec {
-            name: "verify",
-            about: "Verify the signature of an image against its entire contents",
-            flags: &[PUBLIC],
-            positionals: &[IMAGE],
-        },
-    ],
+pub const TOOL: CliProgramSpec = CliProgramSpec {
     version_names: &["-V", "--version"],
     version_includes_name: true,
-    value_completions: &[
-        ("PUB", ShellCompletionKind::Files),
-        ("PRIV", ShellCompletionKind::Files),
-    ],
     usage_exit: 1,
     manual: ManPageContent {
         section: 1,
@@ -123,7 +94,7 @@ pub const TOOL: CliProgramSpec<LithosCryptFlag> = CliProgramSpec {
         )],
         see_also: &["ssh-keygen(1)", "lithos_check(8)"],
     },
-    ..CliProgramSpec::new(
+    ..CliProgramSpec::of::<CryptCommand>(
         "lithos_crypt",
         "encrypts, decrypts and checks container secrets, and signs images",
     )

@@ -7,7 +7,6 @@ use std::fs;
 use std::io::{self, Read};
 use std::path::Path;
 
-use common::cli::ParsedArgs;
 use common::cli::output::{print_raw, print_stderr};
 use common::image::signature::ImageSignature;
 use common::secrets::{
@@ -17,7 +16,7 @@ use sys::fs::{open_parent, replace};
 use sys::path::ConfinedRootDir;
 use zeroize::Zeroizing;
 
-use self::flags::{LithosCryptFlag, TOOL};
+use self::flags::{CryptCommand, EncryptOptions, TOOL};
 use crate::image::{ImageDirOrFile, trust};
 
 /// An encrypted secret is part of a configuration file, and those have the same limit.
@@ -25,27 +24,24 @@ const MAX_INPUT_BYTES: u64 = 1 << 20;
 
 /// Runs `lithos_crypt` and returns its exit code.
 pub fn main() -> i32 {
-    TOOL.run(|parsed| {
-        let command = parsed.positionals.first().map(String::as_str);
-        match command {
-            Some("encrypt") => encrypt(&parsed),
-            Some("decrypt") => decrypt(&parsed),
-            Some("sign") => sign(&parsed),
-            Some("verify") => verify(&parsed),
-            _ => check_key(&parsed),
-        }
+    TOOL.main(|command| match command {
+        CryptCommand::Encrypt(options) => encrypt(options),
+        CryptCommand::Decrypt(options) => decrypt(&private_keys(&options.key_file)?, options.data),
+        CryptCommand::CheckKey(options) => check_key(&public_key(&options.key_file)?, options.data),
+        CryptCommand::Sign(options) => sign(&private_keys(&options.key_file)?, &options.image),
+        CryptCommand::Verify(options) => verify(&public_key(&options.key_file)?, &options.image),
     })
 }
 
-fn encrypt(parsed: &ParsedArgs<LithosCryptFlag>) -> Result<i32, String> {
-    let namespace = parsed.last(LithosCryptFlag::Namespace).unwrap_or_default();
+fn encrypt(options: EncryptOptions) -> Result<i32, String> {
+    let namespace = &options.namespace;
     if !is_valid_namespace(namespace) {
         return Err(format!(
             "invalid namespace {namespace:?}: use only letters, digits, `_`, `.` and `-`"
         ));
     }
-    let key = public_key(parsed)?;
-    let data = read_input(parsed)?;
+    let key = public_key(&options.key_file)?;
+    let data = read_input(options.data)?;
     if data.contains('\0') {
         return Err(
             "the secret contains a NUL byte, which is not allowed in an environment variable".to_string(),
@@ -61,9 +57,8 @@ fn encrypt(parsed: &ParsedArgs<LithosCryptFlag>) -> Result<i32, String> {
 }
 
 /// Signs the image with the first key in the key file.
-fn sign(parsed: &ParsedArgs<LithosCryptFlag>) -> Result<i32, String> {
-    let keys = private_keys(parsed)?;
-    let (image, dir, name) = open_image(parsed)?;
+fn sign(keys: &[Ed25519PrivateKey], path: &Path) -> Result<i32, String> {
+    let (image, dir, name) = open_image(path)?;
     let digest = image
         .digest()
         .map_err(|e| format!("cannot read image {name:?}: {e}"))?;
@@ -77,12 +72,11 @@ fn sign(parsed: &ParsedArgs<LithosCryptFlag>) -> Result<i32, String> {
     Ok(0)
 }
 
-fn verify(parsed: &ParsedArgs<LithosCryptFlag>) -> Result<i32, String> {
-    let key = public_key(parsed)?;
-    let (image, dir, name) = open_image(parsed)?;
+fn verify(key: &Ed25519PublicKey, path: &Path) -> Result<i32, String> {
+    let (image, dir, name) = open_image(path)?;
     let fail = |e: &dyn std::fmt::Display| format!("image {name:?} {e}");
     let signature = trust::read_signature(&dir, &name).map_err(|e| fail(&e))?;
-    let signed = signature.verified_digest(&key);
+    let signed = signature.verified_digest(key);
     let signed = signed.ok_or_else(|| {
         fail(
             &"is signed with a different key; pass the public key of the signer, or sign the image again \
@@ -97,28 +91,23 @@ fn verify(parsed: &ParsedArgs<LithosCryptFlag>) -> Result<i32, String> {
 }
 
 /// Opens the image named on the command line. Returns the image, its parent directory and its file name.
-fn open_image(
-    parsed: &ParsedArgs<LithosCryptFlag>,
-) -> Result<(ImageDirOrFile, ConfinedRootDir, String), String> {
-    let path = parsed.positionals.get(1).map(String::as_str).unwrap_or_default();
+fn open_image(path: &Path) -> Result<(ImageDirOrFile, ConfinedRootDir, String), String> {
     let fail = |e: io::Error| format!("cannot open image {path:?}: {e}");
-    let (dir, name) = open_parent(Path::new(path)).map_err(fail)?;
+    let (dir, name) = open_parent(path).map_err(fail)?;
     let name = name.to_string_lossy().into_owned();
     Ok((ImageDirOrFile::open(&dir, &name).map_err(fail)?, dir, name))
 }
 
-fn private_keys(parsed: &ParsedArgs<LithosCryptFlag>) -> Result<Vec<Ed25519PrivateKey>, String> {
-    let path = key_file(parsed)?;
+fn private_keys(path: &Path) -> Result<Vec<Ed25519PrivateKey>, String> {
     let fail = |e: &dyn std::fmt::Display| format!("cannot use key file {path:?}: {e}");
     let file = fs::File::open(path).map_err(|e| fail(&e))?;
     let text = secrets::file::read_text(&file).map_err(|e| fail(&e))?;
     openssh::parse_private_keys(&text).map_err(|e| fail(&e))
 }
 
-fn decrypt(parsed: &ParsedArgs<LithosCryptFlag>) -> Result<i32, String> {
-    let keys = private_keys(parsed)?;
-    let value = read_input(parsed)?;
-    let decrypted = decrypt_with_matching_key(&keys, value.trim())
+fn decrypt(keys: &[Ed25519PrivateKey], data: Option<String>) -> Result<i32, String> {
+    let value = read_input(data)?;
+    let decrypted = decrypt_with_matching_key(keys, value.trim())
         .map_err(|e| format!("cannot decrypt the secret: {e}"))?;
     print_stderr(&format!("{}:\n", decrypted.namespace));
     print_secret(&decrypted.secret)
@@ -138,11 +127,10 @@ fn decrypt_with_matching_key(
     encrypted.decrypt(key)
 }
 
-fn check_key(parsed: &ParsedArgs<LithosCryptFlag>) -> Result<i32, String> {
-    let key = public_key(parsed)?;
-    let value = read_input(parsed)?;
+fn check_key(key: &Ed25519PublicKey, data: Option<String>) -> Result<i32, String> {
+    let value = read_input(data)?;
     let encrypted = EncryptedSecret::parse(value.trim()).map_err(|e| format!("invalid secret: {e}"))?;
-    if encrypted.matches_key(&key) {
+    if encrypted.matches_key(key) {
         Ok(0)
     } else {
         Err(
@@ -158,23 +146,16 @@ fn is_valid_namespace(text: &str) -> bool {
         .all(|b| b.is_ascii_alphanumeric() || b"_.-".contains(&b))
 }
 
-fn key_file(parsed: &ParsedArgs<LithosCryptFlag>) -> Result<&str, String> {
-    parsed
-        .last(LithosCryptFlag::File)
-        .ok_or("--key-file is required".to_string())
-}
-
-fn public_key(parsed: &ParsedArgs<LithosCryptFlag>) -> Result<Ed25519PublicKey, String> {
-    let path = key_file(parsed)?;
+fn public_key(path: &Path) -> Result<Ed25519PublicKey, String> {
     let text = fs::read_to_string(path).map_err(|e| format!("cannot read key file {path:?}: {e}"))?;
     openssh::parse_public_key(&text).map_err(|e| format!("cannot use key file {path:?}: {e}"))
 }
 
 /// Returns the value of `--data`, or else standard input without its trailing newline. Standard input is
 /// safer, because command-line arguments are visible to all users.
-fn read_input(parsed: &ParsedArgs<LithosCryptFlag>) -> Result<Zeroizing<String>, String> {
-    if let Some(data) = parsed.last(LithosCryptFlag::Data) {
-        return Ok(Zeroizing::new(data.to_string()));
+fn read_input(data: Option<String>) -> Result<Zeroizing<String>, String> {
+    if let Some(data) = data {
+        return Ok(Zeroizing::new(data));
     }
     let mut bytes = Zeroizing::new(Vec::new());
     let mut input = io::stdin().lock().take(MAX_INPUT_BYTES + 1);

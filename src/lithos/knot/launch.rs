@@ -8,10 +8,10 @@
 use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-use common::cli::ParsedArgs;
 use common::cli::output::print_stderr;
+use common::cli::process_args;
 use common::container::overrides::OVERRIDES_VARIABLE;
 use common::container::{BindMountSource, MountOperation, MountPlan, PreparedMountPlan};
 use common::daemon::journal::DaemonLogger;
@@ -33,7 +33,7 @@ use crate::config::{ConfiguredProcessKind, LithosVolumeConfig};
 use crate::freeze;
 use crate::instance::InstanceNameSuffix;
 use crate::knot::message::{self, KnotStartChannelMessage, START_FD, exit};
-use crate::knot::options::{LithosKnotFlag, TOOL};
+use crate::knot::options::{KnotOptions, TOOL};
 use crate::knot::planning::hosts::{self, ContainerDnsSpec};
 use crate::knot::planning::load::{LoadedContainerConfig, load};
 use crate::knot::planning::overrides;
@@ -65,8 +65,8 @@ pub fn main() -> i32 {
         print_stderr(&format!("Fatal error: {e}\n"));
         return exit::SETUP.into();
     }
-    let parsed = match TOOL.parse_process_args() {
-        Ok(parsed) => parsed,
+    let options = match TOOL.parse(process_args()) {
+        Ok(options) => options,
         Err(code) => return code,
     };
     let channel = start_channel();
@@ -74,22 +74,19 @@ pub fn main() -> i32 {
         inherited::reset_attributes();
         inherited::reset_oom_score();
     }
-    run(&parsed, channel)
+    run(&options, channel)
 }
 
 /// Launches the container described by the command line and returns the exit code.
-fn run(parsed: &ParsedArgs<LithosKnotFlag>, channel: Option<FdPassingSocket>) -> i32 {
-    let (Some(name), Some(json)) = (
-        parsed.last(LithosKnotFlag::Name),
-        parsed.last(LithosKnotFlag::Config),
-    ) else {
+fn run(options: &KnotOptions, channel: Option<FdPassingSocket>) -> i32 {
+    let (Some(name), Some(json)) = (options.name.as_deref(), options.instance_json.as_deref()) else {
         return TOOL.usage_error("--name and --config are required");
     };
     let full_json = std::env::var(message::INSTANCE)
         .ok()
         .filter(|_| channel.is_some());
     match ContainerLauncher::prepare(
-        parsed,
+        options,
         name,
         full_json.as_deref().unwrap_or(json),
         channel.as_ref(),
@@ -135,24 +132,24 @@ struct ContainerLauncher {
 
 impl ContainerLauncher {
     fn prepare(
-        parsed: &ParsedArgs<LithosKnotFlag>,
+        options: &KnotOptions,
         name: &str,
         json: &str,
         channel: Option<&FdPassingSocket>,
     ) -> Result<ContainerLauncher, String> {
-        let master = parsed.last(LithosKnotFlag::Master);
-        let master = Path::new(master.unwrap_or(crate::config::master::DEFAULT_PATH));
-        let loaded = load(master, name, json)?;
+        let loaded = load(&options.master, name, json)?;
         let start_check = std::env::var(message::START_CHECK).ok();
         let start_check = start_check.and_then(|json| serde_json::from_str(&json).ok());
-        let level = parsed
-            .last(LithosKnotFlag::LogLevel)
+        let level = options
+            .log
+            .level
+            .as_deref()
             .or(loaded.sandbox.log_level.as_deref());
         let level = level.unwrap_or(&loaded.master.log_level).to_string();
         let log = loaded
             .master
             .sandbox_log_file(&loaded.name.sandbox, &loaded.sandbox);
-        let stderr = parsed.has(LithosKnotFlag::LogStderr);
+        let stderr = options.log.stderr;
         if channel.is_none() {
             umask::adopt(&loaded.master.runtime_dir);
             state::create_base_dirs(&loaded.master)?;
@@ -175,13 +172,13 @@ impl ContainerLauncher {
         };
         let term = std::env::var("TERM").ok();
         let mut spec = loaded
-            .build_spec(&parsed.positionals, term.clone())
+            .build_spec(&options.args, term.clone())
             .map_err(log_error)?;
         // Secrets are decrypted only for a configuration that has passed validation.
         let secrets = crate::knot::setup::decryption::decrypt_all(&loaded).map_err(log_error)?;
         if !secrets.variables.is_empty() {
             spec = loaded
-                .build_spec_with_secrets(&parsed.positionals, term, &secrets.variables)
+                .build_spec_with_secrets(&options.args, term, &secrets.variables)
                 .map_err(log_error)?;
         }
         if let Some(check) = start_check.filter(|_| loaded.instance.kind == ConfiguredProcessKind::Daemon) {

@@ -1,53 +1,41 @@
-//! Command-line options of `lithos_knot`. `lithos_tree` relies on the order of the first three options, so
-//! that order must not change.
+//! Command-line options of `lithos_knot`.
 
-use common::cli::{
-    CliOption, CliProgramSpec, ManPageContent, PositionalArg, PositionalArgArity, ShellCompletionKind,
-};
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
 
-use crate::options;
+use common::cli::{CliProgramSpec, ManPageContent, option, options, positional};
 
-/// A command-line option of `lithos_knot`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum LithosKnotFlag {
-    /// `--name`
-    Name,
-    /// `--master`
-    Master,
-    /// `--config`
-    Config,
-    /// `--log-stderr`
-    LogStderr,
-    /// `--log-level`
-    LogLevel,
+use crate::instance::ContainerInstanceConfig;
+use crate::options::{LogOptions, MASTER};
+
+options! {
+    pub struct KnotOptions {
+        /// Name of the container, SANDBOX/PROCESS.N
+        name: Option<String> = option(&["--name"], "CONTAINER"),
+        master: PathBuf = MASTER,
+        /// Instance configuration as a JSON object
+        instance_json: Option<String> = option(&["--config"], "JSON"),
+        log: LogOptions,
+        /// Additional arguments for the program
+        args: Vec<String> = positional("args"),
+    }
 }
 
-/// Command-line definition and manual page of `lithos_knot`.
-pub const TOOL: CliProgramSpec<LithosKnotFlag> = CliProgramSpec {
-    flags: &[
-        CliOption::new(
-            LithosKnotFlag::Name,
-            &["--name"],
-            "Name of the container, SANDBOX/PROCESS.N",
-        )
-        .takes("CONTAINER"),
-        options::master(LithosKnotFlag::Master),
-        CliOption::new(
-            LithosKnotFlag::Config,
-            &["--config"],
-            "Instance configuration as a JSON object",
-        )
-        .takes("JSON"),
-        options::log_stderr(LithosKnotFlag::LogStderr),
-        options::log_level(LithosKnotFlag::LogLevel),
-    ],
-    positionals: &[PositionalArg {
-        name: "args",
-        arity: PositionalArgArity::Rest,
-        help: "Additional arguments for the program",
-        completion: ShellCompletionKind::Nothing,
-    }],
-    value_completions: options::VALUE_COMPLETIONS,
+/// Returns the first arguments of a `lithos_knot`. Other programs recognize a container by them, so their order is
+/// fixed, and even the default master file is named.
+pub fn identifying_arguments(name: &str, master: &Path, instance_json: &str) -> [OsString; 6] {
+    let visible_json = ContainerInstanceConfig::redact_variables(instance_json);
+    [
+        "--name".into(),
+        name.into(),
+        "--master".into(),
+        master.into(),
+        "--config".into(),
+        visible_json.as_deref().unwrap_or(instance_json).into(),
+    ]
+}
+
+pub const TOOL: CliProgramSpec = CliProgramSpec {
     manual: ManPageContent {
         section: 8,
         description: &[
@@ -83,5 +71,5 @@ pub const TOOL: CliProgramSpec<LithosKnotFlag> = CliProgramSpec {
         ],
         see_also: &["lithos_tree(8)", "lithos_cmd(8)", "lithos_check(8)"],
     },
-    ..CliProgramSpec::new("lithos_knot", "runs one container")
+    ..CliProgramSpec::of::<KnotOptions>("lithos_knot", "runs one container")
 };

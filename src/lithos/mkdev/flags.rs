@@ -1,19 +1,18 @@
 //! Command-line definition of `lithos_mkdev`.
 
-use common::cli::{CliProgramSpec, ManPageContent, PositionalArg, PositionalArgArity, ShellCompletionKind};
+use std::path::PathBuf;
 
-/// The command-line options of `lithos_mkdev`, of which there are none.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum LithosMkdevFlag {}
+use common::cli::ShellCompletionKind::Directories;
+use common::cli::{CliProgramSpec, ManPageContent, options, positional};
 
-/// Command-line definition and manual page of `lithos_mkdev`.
-pub const TOOL: CliProgramSpec<LithosMkdevFlag> = CliProgramSpec {
-    positionals: &[PositionalArg {
-        name: "dir",
-        arity: PositionalArgArity::Required,
-        help: "Directory to create, usually /var/lib/lithos/dev (`devfs-dir` in the master file)",
-        completion: ShellCompletionKind::Directories,
-    }],
+options! {
+    pub struct MkdevOptions {
+        /// Directory to create, usually /var/lib/lithos/dev (`devfs-dir` in the master file)
+        dir: PathBuf = positional("dir").complete(Directories),
+    }
+}
+
+pub const TOOL: CliProgramSpec = CliProgramSpec {
     usage_exit: 1,
     manual: ManPageContent {
         section: 8,
@@ -33,7 +32,7 @@ pub const TOOL: CliProgramSpec<LithosMkdevFlag> = CliProgramSpec {
         )],
         see_also: &["lithos_tree(8)", "mknod(1)"],
     },
-    ..CliProgramSpec::new(
+    ..CliProgramSpec::of::<MkdevOptions>(
         "lithos_mkdev",
         "creates the device nodes that containers see in /dev",
     )

@@ -11,12 +11,11 @@ use common::cli::output::print;
 use sys::fs::FileKind;
 use sys::path::ConfinedRootDir;
 
-use self::flags::TOOL;
+use self::flags::{MkdevOptions, TOOL};
 
 /// Runs `lithos_mkdev` and returns its exit code.
 pub fn main() -> i32 {
-    TOOL.run(|parsed| {
-        let dir = parsed.positionals.first().map(PathBuf::from).unwrap_or_default();
+    TOOL.main(|MkdevOptions { dir }| {
         let steps = create_dev_dir(&dir)?;
         print(&steps)
             .map(|()| 0)

@@ -7,7 +7,6 @@ use std::os::fd::AsFd;
 use std::time::Instant;
 use std::{fs, io};
 
-use common::cli::ParsedArgs;
 use common::container::overrides::ServiceSettingOverrides;
 use common::daemon::executable;
 use sys::fd_passing::{FdPassingSocket, MAX_PAYLOAD_BYTES};
@@ -17,7 +16,7 @@ use sys::poll::{self, SignalReceiver};
 use sys::{pidfd, proc, tty};
 
 use super::exec_streams::ExecStreamRelay;
-use super::flags::{EXEC, LithosServiceFlag};
+use super::flags::{EXEC, ExecOptions};
 use super::{SelectedService, require_root};
 use crate::knot::message::{ContainerExecRequest, ContainerExecResult};
 use crate::knot::planning::overrides::AllowedOverrides;
@@ -37,12 +36,12 @@ const HANDLED_SIGNALS: [i32; 5] = [
 
 /// Runs `lithos exec` and returns its exit code.
 pub fn main() -> i32 {
-    EXEC.run(|parsed| run(&parsed))
+    EXEC.main(run)
 }
 
-fn run(parsed: &ParsedArgs<LithosServiceFlag>) -> Result<i32, String> {
+fn run(options: ExecOptions) -> Result<i32, String> {
     require_root()?;
-    let service = SelectedService::from_args(parsed)?;
+    let service = SelectedService::from_options(&options.service)?;
     let records = ContainerRecordStore::new(&service.master.runtime_dir);
     let knot = executable::sibling(KNOT_PROCESS_NAME).unwrap_or_default();
     let running = scan_containers(&records, &service.master_path, &knot, None).adopted;
@@ -51,12 +50,12 @@ fn run(parsed: &ParsedArgs<LithosServiceFlag>) -> Result<i32, String> {
         .filter(|found| service.includes(&found.container.name));
     let index = |found: &AdoptedContainer| split_name(&found.container.name).map(|(_, index)| index);
     let Some(found) = selected.min_by_key(index) else {
-        let name = parsed.positionals.first().map_or("", String::as_str);
+        let name = options.service.name;
         return Err(format!(
             "{name} is not running; see `lithos ps` and `lithos logs {name}`"
         ));
     };
-    let mut words = parsed.positionals.iter().skip(1).cloned().peekable();
+    let mut words = options.command.into_iter().peekable();
     words.next_if_eq("--");
     let has_terminal = tty::is_terminal(io::stdin().as_fd()) && tty::is_terminal(io::stdout().as_fd());
     let request = ContainerExecRequest {
@@ -65,12 +64,7 @@ fn run(parsed: &ParsedArgs<LithosServiceFlag>) -> Result<i32, String> {
         terminal: has_terminal.then(|| std::env::var("TERM").unwrap_or_else(|_| "dumb".into())),
         overrides: None,
     };
-    let settings = ServiceSettingOverrides::from_options(
-        parsed.last(LithosServiceFlag::User),
-        parsed.last(LithosServiceFlag::WorkDir),
-        parsed.values(LithosServiceFlag::Env),
-    )
-    .or_inherited()?;
+    let settings = options.overrides.resolve().or_inherited()?;
     let exit_code = run_in_container(&service, &found, &records, request, settings);
     exit_code
         .map(i32::from)

@@ -1,47 +1,43 @@
 //! Command-line options and manual pages of `lithos logs`, `lithos restart` and `lithos exec`.
 
-use common::cli::{
-    CliOption, CliProgramSpec, ManPageContent, PositionalArg, PositionalArgArity, ShellCompletionKind,
-};
-use common::container::overrides;
+use std::path::PathBuf;
 
-use crate::options;
+use common::cli::{CliProgramSpec, ManPageContent, flag, option, options, positional};
+use common::container::overrides::OverrideOptions;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum LithosServiceFlag {
-    Master,
-    Follow,
-    Tail,
-    Timeout,
-    User,
-    Env,
-    WorkDir,
+use crate::options::{MASTER, SANDBOXES, seconds};
+
+options! {
+    pub struct ServiceOptions {
+        master: PathBuf = MASTER,
+        /// SANDBOX/PROCESS, or SANDBOX/PROCESS.N for one instance
+        name: String = positional("service").complete(SANDBOXES),
+    }
+
+    pub struct LogsOptions {
+        service: ServiceOptions,
+        /// Keep printing new lines until interrupted
+        follow: bool = flag(&["-f", "--follow"]),
+        /// Number of earlier lines to print (default: 100)
+        tail: usize = option(&["-n", "--tail"], "LINES").default("100")
+            => |text| text.parse().map_err(|_| "--tail must be a number of lines"),
+    }
+
+    pub struct RestartOptions {
+        service: ServiceOptions,
+        /// Time to wait for readiness, in seconds (default: 600)
+        timeout_secs: Option<u64> = option(&["--timeout"], "SECONDS") => |text| seconds("--timeout", text),
+    }
+
+    pub struct ExecOptions {
+        service: ServiceOptions,
+        overrides: OverrideOptions,
+        /// The program and its arguments (default: sh)
+        command: Vec<String> = positional("command").command_line(),
+    }
 }
 
-const SERVICE: PositionalArg = PositionalArg {
-    name: "service",
-    arity: PositionalArgArity::Required,
-    help: "SANDBOX/PROCESS, or SANDBOX/PROCESS.N for one instance",
-    completion: options::SANDBOX_COMPLETIONS,
-};
-
-pub const LOGS: CliProgramSpec<LithosServiceFlag> = CliProgramSpec {
-    flags: &[
-        options::master(LithosServiceFlag::Master),
-        CliOption::new(
-            LithosServiceFlag::Follow,
-            &["-f", "--follow"],
-            "Keep printing new lines until interrupted",
-        ),
-        CliOption::new(
-            LithosServiceFlag::Tail,
-            &["-n", "--tail"],
-            "Number of earlier lines to print (default: 100)",
-        )
-        .takes("LINES"),
-    ],
-    positionals: &[SERVICE],
-    value_completions: options::VALUE_COMPLETIONS,
+pub const LOGS: CliProgramSpec = CliProgramSpec {
     manual: ManPageContent {
         section: 8,
         description: &[
@@ -62,21 +58,10 @@ pub const LOGS: CliProgramSpec<LithosServiceFlag> = CliProgramSpec {
         )],
         see_also: &["lithos_ps(8)"],
     },
-    ..CliProgramSpec::new("lithos_logs", "prints the output of a service")
+    ..CliProgramSpec::of::<LogsOptions>("lithos_logs", "prints the output of a service")
 };
 
-pub const RESTART: CliProgramSpec<LithosServiceFlag> = CliProgramSpec {
-    flags: &[
-        options::master(LithosServiceFlag::Master),
-        CliOption::new(
-            LithosServiceFlag::Timeout,
-            &["--timeout"],
-            "Time to wait for readiness, in seconds (default: 600)",
-        )
-        .takes("SECONDS"),
-    ],
-    positionals: &[SERVICE],
-    value_completions: options::VALUE_COMPLETIONS,
+pub const RESTART: CliProgramSpec = CliProgramSpec {
     manual: ManPageContent {
         section: 8,
         description: &[
@@ -103,27 +88,10 @@ pub const RESTART: CliProgramSpec<LithosServiceFlag> = CliProgramSpec {
         )],
         see_also: &["lithos_switch(8)", "lithos_logs(8)"],
     },
-    ..CliProgramSpec::new("lithos_restart", "restarts a service and waits until it is ready")
+    ..CliProgramSpec::of::<RestartOptions>("lithos_restart", "restarts a service and waits until it is ready")
 };
 
-pub const EXEC: CliProgramSpec<LithosServiceFlag> = CliProgramSpec {
-    flags: &[
-        options::master(LithosServiceFlag::Master),
-        overrides::user_option(LithosServiceFlag::User),
-        overrides::env_option(LithosServiceFlag::Env),
-        overrides::work_dir_option(LithosServiceFlag::WorkDir),
-    ],
-    positionals: &[
-        SERVICE,
-        PositionalArg {
-            name: "command",
-            arity: PositionalArgArity::Rest,
-            help: "The program and its arguments (default: sh)",
-            completion: ShellCompletionKind::Nothing,
-        },
-    ],
-    stop_at_first_positional: true,
-    value_completions: options::VALUE_COMPLETIONS,
+pub const EXEC: CliProgramSpec = CliProgramSpec {
     manual: ManPageContent {
         section: 8,
         description: &[
@@ -157,5 +125,5 @@ pub const EXEC: CliProgramSpec<LithosServiceFlag> = CliProgramSpec {
         )],
         see_also: &["lithos_cmd(8)", "lithos_ps(8)"],
     },
-    ..CliProgramSpec::new("lithos_exec", "runs a program in a running container")
+    ..CliProgramSpec::of::<ExecOptions>("lithos_exec", "runs a program in a running container")
 };

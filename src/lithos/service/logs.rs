@@ -4,33 +4,25 @@ use std::io;
 use std::os::fd::AsFd;
 use std::time::Duration;
 
-use common::cli::ParsedArgs;
 use common::cli::output::{print_raw, stdout_error};
 use common::lithos_config::output_log::OutputLogFollower;
 use sys::poll;
 
 use super::SelectedService;
-use super::flags::{LOGS, LithosServiceFlag};
+use super::flags::{LOGS, LogsOptions};
 use crate::config::sandbox::{OutputLogFormat, OutputLogSharingMode, output_log_name};
 use crate::instance::ContainerInstanceName;
 use crate::log::lines::MAX_LINE_BYTES;
 
-const DEFAULT_TAIL_LINES: usize = 100;
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Runs `lithos logs` and returns its exit code.
 pub fn main() -> i32 {
-    LOGS.run(|parsed| run(&parsed))
+    LOGS.main(run)
 }
 
-fn run(parsed: &ParsedArgs<LithosServiceFlag>) -> Result<i32, String> {
-    let Ok(tail) = parsed
-        .last(LithosServiceFlag::Tail)
-        .map_or(Ok(DEFAULT_TAIL_LINES), str::parse)
-    else {
-        return Ok(LOGS.usage_error("--tail must be a number of lines"));
-    };
-    let service = SelectedService::from_args(parsed)?;
+fn run(options: LogsOptions) -> Result<i32, String> {
+    let service = SelectedService::from_options(&options.service)?;
     let sandbox = service.read_sandbox()?;
     let is_plain = sandbox.output_format == OutputLogFormat::Plain;
     let has_other_services = || {
@@ -48,17 +40,16 @@ fn run(parsed: &ParsedArgs<LithosServiceFlag>) -> Result<i32, String> {
     let name = output_log_name(sandbox.output_log, &service.sandbox, &service.process);
     let path = service.master.stdio_log_dir.join(name);
     let read_error = |e: io::Error| format!("cannot read the log {}: {e}", path.display());
-    let is_following = parsed.has(LithosServiceFlag::Follow);
     let mut log = OutputLogFollower::new(path.clone());
     let mut pending = log.read_end().map_err(read_error)?;
-    let mut max_lines = tail;
+    let mut max_lines = options.tail;
     loop {
         // An incomplete line is buffered until its newline arrives, except for overlong plain output.
         let mut end = pending
             .iter()
             .rposition(|byte| *byte == b'\n')
             .map_or(0, |newline| newline + 1);
-        if !is_following || is_plain && pending.len() - end > MAX_LINE_BYTES {
+        if !options.follow || is_plain && pending.len() - end > MAX_LINE_BYTES {
             end = pending.len();
         }
         let lines = pending[..end].split_inclusive(|byte| *byte == b'\n');
@@ -66,7 +57,7 @@ fn run(parsed: &ParsedArgs<LithosServiceFlag>) -> Result<i32, String> {
         let mut lines = Vec::from_iter(lines.take(max_lines));
         lines.reverse();
         print_raw(&lines.concat()).map_err(stdout_error)?;
-        if !is_following || poll::has_hung_up(io::stdout().as_fd()) {
+        if !options.follow || poll::has_hung_up(io::stdout().as_fd()) {
             return Ok(0);
         }
         pending.drain(..end);

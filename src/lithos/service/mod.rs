@@ -9,9 +9,7 @@ pub mod restart;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use common::cli::ParsedArgs;
-
-use self::flags::LithosServiceFlag;
+use self::flags::ServiceOptions;
 use crate::config::{self, LithosMasterConfig, ProcessesFileConfig, SandboxConfig};
 use crate::instance::is_component;
 use crate::tree::configuration::last_good;
@@ -30,18 +28,15 @@ struct SelectedService {
 }
 
 impl SelectedService {
-    fn from_args(parsed: &ParsedArgs<LithosServiceFlag>) -> Result<SelectedService, String> {
-        let name = parsed.positionals.first().map_or("", String::as_str);
+    fn from_options(options: &ServiceOptions) -> Result<SelectedService, String> {
+        let name = &options.name;
         let (sandbox, process) = name.split_once('/').unwrap_or((name, ""));
         if !is_component(sandbox) {
             return Err(format!(
                 "invalid service name {name:?}; write SANDBOX/PROCESS, as lithos ps shows it"
             ));
         }
-        let master_path = parsed
-            .last(LithosServiceFlag::Master)
-            .unwrap_or(config::master::DEFAULT_PATH);
-        let master_path = std::path::absolute(master_path).map_err(|e| format!("--master: {e}"))?;
+        let master_path = std::path::absolute(&options.master).map_err(|e| format!("--master: {e}"))?;
         let mut service = SelectedService {
             master: config::read(&master_path).map_err(|e| e.to_string())?,
             master_path,

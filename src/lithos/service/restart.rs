@@ -3,30 +3,25 @@
 
 use std::time::Duration;
 
-use common::cli::ParsedArgs;
 use sys::time::MonotonicTime;
 
-use super::flags::{LithosServiceFlag, RESTART};
+use super::flags::{RESTART, RestartOptions};
 use super::{SelectedService, require_root};
 use crate::config::ProcessesFileConfig;
 use crate::knot::planning::load::load;
-use crate::switch::DEFAULT_WAIT_TIMEOUT;
+use crate::options::DEFAULT_WAIT_SECS;
 use crate::switch::wait_ready::{EXIT_NOT_READY, SandboxConfigRolloutWaiter};
 use crate::tree::{restart_requests, running_tree};
 
 /// Runs `lithos restart` and returns its exit code.
 pub fn main() -> i32 {
-    RESTART.run(|parsed| run(&parsed))
+    RESTART.main(run)
 }
 
-fn run(parsed: &ParsedArgs<LithosServiceFlag>) -> Result<i32, String> {
-    let timeout = match parsed.last(LithosServiceFlag::Timeout).map(str::parse) {
-        Some(Ok(seconds)) => Duration::from_secs(seconds),
-        Some(Err(_)) => return Ok(RESTART.usage_error("--timeout must be a number of seconds")),
-        None => DEFAULT_WAIT_TIMEOUT,
-    };
+fn run(options: RestartOptions) -> Result<i32, String> {
+    let timeout = Duration::from_secs(options.timeout_secs.unwrap_or(DEFAULT_WAIT_SECS));
     require_root()?;
-    let service = SelectedService::from_args(parsed)?;
+    let service = SelectedService::from_options(&options.service)?;
     let (key, runtime) = (service.key(), &service.master.runtime_dir);
     let refuse = |reason: &str| format!("cannot restart {key}: {reason}");
     let tree = running_tree(runtime).map_err(|e| refuse(&e))?;

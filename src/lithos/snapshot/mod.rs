@@ -13,8 +13,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use common::cli::output::{print, stdout_error};
-use common::cli::{ParsedArgs, units};
-use common::config::{duration, number};
+use common::cli::units;
 use serde_derive::Serialize;
 use sys::at;
 use sys::fs::with_path_context;
@@ -22,17 +21,14 @@ use sys::path::ConfinedRootDir;
 use sys::time::{UnixTime, millis};
 
 use self::destination::SnapshotDestination;
-use self::flags::{LithosSnapshotFlag, TOOL};
+use self::flags::{SnapshotOptions, TOOL};
 use self::freeze_client::{FreezeClient, FreezeError};
 use self::mirror::VolumeMirror;
 use self::reserve::FreeSpaceReserve;
 use crate::config::{self, LithosMasterConfig, SandboxConfig};
 use crate::freeze::{FreezeRequest, mounts};
-use crate::instance::is_component;
 use crate::service::require_root;
 
-const DEFAULT_MAX_PAUSE: Duration = Duration::from_secs(5);
-const MAX_PAUSE_LIMIT: Duration = Duration::from_secs(24 * 3600);
 /// Every reload of the supervisor interrupts a freeze, and one deployment causes several reloads.
 const MAX_FREEZE_ATTEMPTS: usize = 5;
 /// The time for which the containers run between two freezes.
@@ -46,14 +42,6 @@ struct SnapshotSummary {
     pause_ms: u64,
     /// The total length of the regular files. A file with several hard links counts once.
     bytes: u64,
-}
-
-struct SnapshotOptions<'a> {
-    master_path: &'a Path,
-    sandbox: &'a str,
-    destination: &'a Path,
-    max_pause: Duration,
-    keep_free: u64,
 }
 
 enum SnapshotError {
@@ -75,18 +63,14 @@ impl From<io::Error> for SnapshotError {
 
 /// Runs `lithos snapshot` and returns its exit code.
 pub fn main() -> i32 {
-    TOOL.run(|parsed| run(&parsed))
+    TOOL.main(run)
 }
 
-fn run(parsed: &ParsedArgs<LithosSnapshotFlag>) -> Result<i32, String> {
-    let options = match parse_options(parsed) {
-        Ok(options) => options,
-        Err(problem) => return Ok(TOOL.usage_error(&problem)),
-    };
+fn run(options: SnapshotOptions) -> Result<i32, String> {
     require_root()?;
-    let sandbox = options.sandbox;
-    if parsed.has(LithosSnapshotFlag::Remove) {
-        destination::remove(options.destination)
+    let sandbox = &options.sandbox;
+    if options.remove {
+        destination::remove(&options.destination)
             .map_err(|e| format!("cannot remove the snapshot of {sandbox}: {e}"))?;
         return Ok(0);
     }
@@ -109,41 +93,14 @@ fn run(parsed: &ParsedArgs<LithosSnapshotFlag>) -> Result<i32, String> {
     Err(format!("cannot take a snapshot of {sandbox}: {reason}"))
 }
 
-fn parse_options(parsed: &ParsedArgs<LithosSnapshotFlag>) -> Result<SnapshotOptions<'_>, String> {
-    let sandbox = parsed.positionals.first().map_or("", String::as_str);
-    if !is_component(sandbox) {
-        return Err(format!(
-            "invalid sandbox name {sandbox:?}: use the name of a sandbox file, without a directory or .yaml"
-        ));
-    }
-    let max_pause = match parsed.last(LithosSnapshotFlag::MaxPause).map(duration::parse) {
-        None => DEFAULT_MAX_PAUSE,
-        Some(Ok(pause)) if !pause.is_zero() && pause <= MAX_PAUSE_LIMIT => pause,
-        Some(_) => return Err("--max-pause must be a duration from 1ms to 24h, such as 5s".into()),
-    };
-    let keep_free = number::parse(parsed.last(LithosSnapshotFlag::KeepFree).unwrap_or("0"));
-    let keep_free = keep_free.ok().and_then(|bytes| u64::try_from(bytes).ok());
-    Ok(SnapshotOptions {
-        master_path: Path::new(
-            parsed
-                .last(LithosSnapshotFlag::Master)
-                .unwrap_or(config::master::DEFAULT_PATH),
-        ),
-        sandbox,
-        destination: Path::new(parsed.last(LithosSnapshotFlag::To).ok_or("--to is required")?),
-        max_pause,
-        keep_free: keep_free.ok_or("--keep-free must be a number of bytes, such as 2Gi")?,
-    })
-}
-
 /// Takes the snapshot and returns its summary as a line of JSON.
-fn take(options: &SnapshotOptions<'_>) -> Result<String, SnapshotError> {
+fn take(options: &SnapshotOptions) -> Result<String, SnapshotError> {
     let master: LithosMasterConfig =
-        config::read(options.master_path).map_err(|e| io::Error::other(e.to_string()))?;
+        config::read(&options.master).map_err(|e| io::Error::other(e.to_string()))?;
     let source = open_source(&master, options)?;
-    let destination = SnapshotDestination::create(options.destination, source.path())?;
+    let destination = SnapshotDestination::create(&options.destination, source.path())?;
     let source = at::open_dir(source.as_fd(), ".".as_ref())?;
-    let mut reserve = FreeSpaceReserve::new(options.destination, options.keep_free);
+    let mut reserve = FreeSpaceReserve::new(&options.destination, options.keep_free);
     destination.mark_incomplete()?;
     let summary = match subvolume::take(source.as_fd(), &destination, &mut reserve).transpose() {
         Some(result) => result.map_err(SnapshotError::Io),
@@ -158,8 +115,8 @@ fn take(options: &SnapshotOptions<'_>) -> Result<String, SnapshotError> {
     Ok(line)
 }
 
-fn open_source(master: &LithosMasterConfig, options: &SnapshotOptions<'_>) -> io::Result<ConfinedRootDir> {
-    let file = master.sandbox_file(&options.sandbox, options.master_path);
+fn open_source(master: &LithosMasterConfig, options: &SnapshotOptions) -> io::Result<ConfinedRootDir> {
+    let file = master.sandbox_file(&options.sandbox, &options.master);
     let sandbox: SandboxConfig = config::read(&file).map_err(|e| io::Error::other(e.to_string()))?;
     let Some(path) = sandbox.writable_paths.get(Path::new("/")) else {
         return Err(io::Error::other(format!(
@@ -172,12 +129,12 @@ fn open_source(master: &LithosMasterConfig, options: &SnapshotOptions<'_>) -> io
 
 fn take_mirror(
     master: &LithosMasterConfig,
-    options: &SnapshotOptions<'_>,
+    options: &SnapshotOptions,
     source: BorrowedFd<'_>,
     destination: &SnapshotDestination,
     reserve: FreeSpaceReserve,
 ) -> Result<SnapshotSummary, SnapshotError> {
-    let client = FreezeClient::new(master, options.sandbox)?;
+    let client = FreezeClient::new(master, &options.sandbox)?;
     let request = FreezeRequest {
         volumes: mounts::subtrees_of(source)?,
         max_pause: options.max_pause,

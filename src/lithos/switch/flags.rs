@@ -1,60 +1,33 @@
 //! Command-line options and manual page of `lithos_switch`.
 
-use common::cli::{
-    CliOption, CliProgramSpec, ManPageContent, PositionalArg, PositionalArgArity, ShellCompletionKind,
-};
+use std::path::PathBuf;
+
+use common::cli::ShellCompletionKind::Files;
+use common::cli::{CliProgramSpec, ManPageContent, flag, option, options, positional};
 
 use crate::config::master::DEFAULT_PATH;
-use crate::options;
+use crate::options::{MASTER, SANDBOX, seconds};
 
-/// A command-line option of `lithos_switch`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum LithosSwitchFlag {
-    /// `--master`
-    Master,
-    /// `--wait`
-    Wait,
-    /// `--timeout`
-    Timeout,
-    /// `--boot-delay`
-    BootDelay,
-    /// `-v`
-    Verbose,
+options! {
+    pub struct SwitchOptions {
+        master: PathBuf = MASTER,
+        /// Wait until the replaced and removed containers have exited and the new ones are ready
+        wait: bool = flag(&["--wait"]),
+        /// Timeout for --wait, in seconds (default: 600)
+        timeout_secs: Option<u64> = option(&["--timeout"], "SECONDS") => |text| seconds("--timeout", text),
+        /// After a reboot, start the sandbox only at the next switch or after this many seconds (default: 0)
+        boot_delay_secs: u32 = option(&["--boot-delay"], "SECONDS").default("0")
+            => |text| seconds("--boot-delay", text),
+        /// Print each step
+        verbose: bool = flag(&["-v", "--verbose"]),
+        /// Sandbox whose processes file is replaced
+        sandbox: String = SANDBOX,
+        /// The new processes file; it is copied, not moved
+        new_config: PathBuf = positional("new_config").complete(Files),
+    }
 }
 
-/// The command-line definition and manual page of `lithos_switch`.
-pub const TOOL: CliProgramSpec<LithosSwitchFlag> = CliProgramSpec {
-    flags: &[
-        options::master(LithosSwitchFlag::Master),
-        CliOption::new(
-            LithosSwitchFlag::Wait,
-            &["--wait"],
-            "Wait until the replaced and removed containers have exited and the new ones are ready",
-        ),
-        CliOption::new(
-            LithosSwitchFlag::Timeout,
-            &["--timeout"],
-            "Timeout for --wait, in seconds (default: 600)",
-        )
-        .takes("SECONDS"),
-        CliOption::new(
-            LithosSwitchFlag::BootDelay,
-            &["--boot-delay"],
-            "After a reboot, start the sandbox only at the next switch or after this many seconds (default: 0)",
-        )
-        .takes("SECONDS"),
-        options::verbose(LithosSwitchFlag::Verbose, "Print each step"),
-    ],
-    positionals: &[
-        options::sandbox("Sandbox whose processes file is replaced"),
-        PositionalArg {
-            name: "new_config",
-            arity: PositionalArgArity::Required,
-            help: "The new processes file; it is copied, not moved",
-            completion: ShellCompletionKind::Files,
-        },
-    ],
-    value_completions: options::VALUE_COMPLETIONS,
+pub const TOOL: CliProgramSpec = CliProgramSpec {
     manual: ManPageContent {
         section: 8,
         description: &[
@@ -87,16 +60,28 @@ pub const TOOL: CliProgramSpec<LithosSwitchFlag> = CliProgramSpec {
             (
                 "EXIT STATUS",
                 &[
-                    ("0", "The file was replaced and the supervisor accepted it, or no supervisor is running."),
-                    ("1", "The file is invalid or could not be replaced. Nothing was changed."),
+                    (
+                        "0",
+                        "The file was replaced and the supervisor accepted it, or no supervisor is running.",
+                    ),
+                    (
+                        "1",
+                        "The file is invalid or could not be replaced. Nothing was changed.",
+                    ),
                     ("2", "Invalid command line."),
-                    ("3", "The file was replaced, but the supervisor rejected it or did not confirm the reload within 10 seconds."),
-                    ("4", "With --wait: the file was replaced, but the containers did not all exit or become ready \
-                     in time, or no supervisor is running."),
+                    (
+                        "3",
+                        "The file was replaced, but the supervisor rejected it or did not confirm the reload within 10 seconds.",
+                    ),
+                    (
+                        "4",
+                        "With --wait: the file was replaced, but the containers did not all exit or become ready \
+                     in time, or no supervisor is running.",
+                    ),
                 ],
             ),
         ],
         see_also: &["lithos_check(8)", "lithos_tree(8)"],
     },
-    ..CliProgramSpec::new("lithos_switch", "replaces the processes file of a sandbox")
+    ..CliProgramSpec::of::<SwitchOptions>("lithos_switch", "replaces the processes file of a sandbox")
 };

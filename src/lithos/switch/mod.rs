@@ -10,12 +10,11 @@ use std::fs;
 use std::io::{self, Write};
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::fs::PermissionsExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use common::cli::ParsedArgs;
 use common::cli::output::print_stderr;
 use common::daemon::{ONCE_VARIABLE, executable};
 use sys::fs::{FileLock, lock, replace};
@@ -23,13 +22,13 @@ use sys::pidfd;
 use sys::proc::running_name;
 use sys::time::MonotonicTime;
 
-use self::flags::{LithosSwitchFlag, TOOL};
+use self::flags::{SwitchOptions, TOOL};
 use self::wait_ready::SandboxConfigRolloutWaiter;
 use crate::boot_delay::BootDelayFiles;
-use crate::config::master::DEFAULT_PATH;
 use crate::config::{self, LithosMasterConfig, ProcessesFileConfig, SandboxConfig};
 use crate::instance::origin::ContainerConfigFingerprints;
 use crate::once::SingletonDaemonStateFiles;
+use crate::options::DEFAULT_WAIT_SECS;
 use crate::running::TREE_PROCESS_NAME;
 use crate::tree;
 use crate::tree::configuration::report::{self, ConfigReloadReport};
@@ -40,38 +39,23 @@ const MAX_PROCESSES_FILE_BYTES: u64 = 1 << 20;
 const RELOAD_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum time to wait for another `lithos_switch` to release the sandbox's lock.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(60);
-/// The default of `--timeout`, which limits how long `--wait` waits for the containers.
-pub(super) const DEFAULT_WAIT_TIMEOUT: Duration = Duration::from_secs(600);
 /// The exit code if the processes file was replaced but `lithos_tree` did not apply it.
 const EXIT_NOT_APPLIED: i32 = 3;
 
 /// Runs `lithos_switch` and returns its exit code.
 pub fn main() -> i32 {
-    TOOL.run(|parsed| run(&parsed))
+    TOOL.main(run)
 }
 
-fn run(parsed: &ParsedArgs<LithosSwitchFlag>) -> Result<i32, String> {
-    let [name, new] = parsed.positionals.as_slice() else {
-        return Err(
-            "a sandbox name and a processes file are required, for example: lithos switch shop processes.yaml"
-                .into(),
-        );
-    };
-    let timeout = match parsed.last(LithosSwitchFlag::Timeout).map(str::parse) {
-        Some(Err(_)) => return Ok(TOOL.usage_error("--timeout must be a number of seconds")),
-        Some(Ok(_)) if !parsed.has(LithosSwitchFlag::Wait) => {
-            return Ok(TOOL.usage_error("--timeout requires --wait"));
-        }
-        Some(Ok(seconds)) => Duration::from_secs(seconds),
-        None => DEFAULT_WAIT_TIMEOUT,
-    };
-    let Ok(boot_delay) = parsed.last(LithosSwitchFlag::BootDelay).map_or(Ok(0), str::parse) else {
-        return Ok(TOOL.usage_error("--boot-delay must be a number of seconds"));
-    };
-    let master_path = PathBuf::from(parsed.last(LithosSwitchFlag::Master).unwrap_or(DEFAULT_PATH));
-    let new = Path::new(new);
+fn run(options: SwitchOptions) -> Result<i32, String> {
+    if options.timeout_secs.is_some() && !options.wait {
+        return Ok(TOOL.usage_error("--timeout requires --wait"));
+    }
+    let timeout = Duration::from_secs(options.timeout_secs.unwrap_or(DEFAULT_WAIT_SECS));
+    let name = &options.sandbox;
+    let master_path = options.master;
     // Read the file only once, so that the validated bytes are installed even if the file changes meanwhile.
-    let (bytes, mode) = read_content_and_mode(new)?;
+    let (bytes, mode) = read_content_and_mode(&options.new_config)?;
     let master: LithosMasterConfig = config::read(&master_path).map_err(|problems| problems.to_string())?;
     let (target, processes) = if removal::is_requested(name, &master, &master_path, &bytes) {
         (
@@ -87,7 +71,9 @@ fn run(parsed: &ParsedArgs<LithosSwitchFlag>) -> Result<i32, String> {
     let once_files = SingletonDaemonStateFiles::new(name, &target, &master.runtime_dir);
     let recorded = once_files
         .record_switch(once.as_deref(), &processes)
-        .and_then(|()| BootDelayFiles::new(name, &target, &master.runtime_dir).record_switch(boot_delay));
+        .and_then(|()| {
+            BootDelayFiles::new(name, &target, &master.runtime_dir).record_switch(options.boot_delay_secs)
+        });
     if let Err(error) = recorded {
         return Ok(report_not_applied(&format!(
             "the supervisor was not reloaded: {error}; fix this and run lithos switch again"
@@ -95,18 +81,17 @@ fn run(parsed: &ParsedArgs<LithosSwitchFlag>) -> Result<i32, String> {
     }
     let arrival =
         SandboxConfigRolloutWaiter::new(name, &processes, &master.runtime_dir, &master_path, timeout);
-    let arrival = parsed.has(LithosSwitchFlag::Wait).then_some(arrival);
-    if parsed.has(LithosSwitchFlag::Verbose) {
+    let arrival = options.wait.then_some(arrival);
+    if options.verbose {
         print_stderr(&format!("lithos_switch: replaced {}\n", target.display()));
     }
-    let verbose = parsed.has(LithosSwitchFlag::Verbose);
     // Wait 2 ms before requesting the reload, so that the reload gets a later timestamp than the file
     // replacement. Timestamps have millisecond resolution, and a reload with the same timestamp may have read
     // the old file.
     let replaced = MonotonicTime::now();
     let before = report::read(&master.runtime_dir);
     thread::sleep(Duration::from_millis(2));
-    Ok(match signal_reload(&master, verbose) {
+    Ok(match signal_reload(&master, options.verbose) {
         Ok(Some(tree)) => match wait_for_reload(name, &master, &tree, replaced, before) {
             Ok(begun) => {
                 warn_about_edited_files(name, &master_path);

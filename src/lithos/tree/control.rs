@@ -5,14 +5,13 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
 use std::time::Duration;
 
-use common::cli::ParsedArgs;
 use common::daemon::pid_file;
 use sys::pidfd;
 use sys::proc::running_name;
 use sys::time::MonotonicTime;
 
 use super::configuration::report;
-use super::options::{self, LithosTreeFlag};
+use super::options;
 use crate::running::TREE_PROCESS_NAME;
 
 /// The time to wait for the reload report. It is shorter than the 90 seconds that systemd allows for
@@ -20,9 +19,9 @@ use crate::running::TREE_PROCESS_NAME;
 const RELOAD_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Reloads the running `lithos_tree`. Succeeds only if it accepts the whole configuration.
-pub fn reload(parsed: &ParsedArgs<LithosTreeFlag>) -> Result<(), String> {
+pub fn reload(master: &Path) -> Result<(), String> {
     let loaded =
-        options::load(parsed, None).map_err(|e| format!("cannot reload, nothing was changed: {e}"))?;
+        options::load(master, None).map_err(|e| format!("cannot reload, nothing was changed: {e}"))?;
     let runtime_dir = &loaded.master.runtime_dir;
     let tree = running_tree(runtime_dir).map_err(|e| format!("cannot reload: {e}"))?;
     let (requested_at, previous) = (MonotonicTime::now(), report::read(runtime_dir));

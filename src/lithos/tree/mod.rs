@@ -26,14 +26,14 @@ pub use lifecycle::{ContainerReloadAction, StartBlockingContainer};
 use std::ffi::CStr;
 use std::path::Path;
 
-use common::cli::ParsedArgs;
 use common::cli::output::print_stderr;
+use common::cli::process_args;
 use common::daemon::executable;
 use sys::error_hint::with_os_error_hint;
 
 use crate::init;
 use crate::knot::setup::inherited;
-use options::{LithosTreeFlag, TOOL};
+use options::{TOOL, TreeOptions};
 use supervisor::NodeContainerSupervisor;
 
 /// The process name of forked helper processes, which distinguishes them from a real `lithos_tree`.
@@ -53,19 +53,21 @@ fn run_daemon() -> i32 {
     }
     inherited::reset_attributes();
     inherited::replace_schedule();
-    let parsed = match TOOL.parse_process_args() {
-        Ok(parsed) => parsed,
+    let options: TreeOptions = match TOOL.parse(process_args()) {
+        Ok(options) => options,
         Err(code) => return code,
     };
-    if parsed.has(LithosTreeFlag::DryRun) {
-        return print_dry_run(&parsed);
+    if options.dry_run {
+        return print_dry_run(&options.master);
     }
-    let result = if parsed.has(LithosTreeFlag::Reload) {
-        control::reload(&parsed).map(|()| 0).map_err(|text| (1, text))
-    } else if parsed.has(LithosTreeFlag::Check) {
-        supervisor::check(&parsed).map(|()| 0)
+    let result = if options.reload {
+        control::reload(&options.master)
+            .map(|()| 0)
+            .map_err(|text| (1, text))
+    } else if options.check {
+        supervisor::check(&options.master).map(|()| 0)
     } else {
-        supervisor::start(&parsed).map(|mut supervisor| supervise(&mut supervisor))
+        supervisor::start(&options).map(|mut supervisor| supervise(&mut supervisor))
     };
     match result {
         Ok(code) => code,
@@ -112,8 +114,8 @@ pub fn preview_reload(
     dry_run::compute_preview(&loaded, alternates, only)
 }
 
-fn print_dry_run(parsed: &ParsedArgs<LithosTreeFlag>) -> i32 {
-    let loaded = match executable::current_path().and_then(|_| options::load(parsed, None)) {
+fn print_dry_run(master: &Path) -> i32 {
+    let loaded = match executable::current_path().and_then(|_| options::load(master, None)) {
         Ok(loaded) => loaded,
         Err(error) => return TOOL.fatal(&error),
     };

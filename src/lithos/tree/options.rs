@@ -4,62 +4,31 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use common::cli::{CliOption, CliProgramSpec, ManPageContent, ParsedArgs};
+use common::cli::{CliProgramSpec, ManPageContent, flag, options};
 use common::config::document::read_limited;
 
 use super::takeover::handover::SupervisorReexecSnapshot;
 use crate::config::{self, LithosConfigFileKind, LithosMasterConfig};
 use crate::knot::setup::state_access;
 use crate::log::umask;
-use crate::options;
+use crate::options::{CONFIG, LogOptions};
 
-/// A command-line option of `lithos_tree`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum LithosTreeFlag {
-    /// The path of the host-wide configuration file, `master.yaml`.
-    Config,
-    /// Also log to standard error.
-    LogStderr,
-    /// Override the configured log level.
-    LogLevel,
-    /// Stop all containers if the supervisor dies.
-    DieWithTree,
-    /// Print the effect of a reload without applying it.
-    DryRun,
-    /// Reload the running supervisor and report the result.
-    Reload,
-    /// Check whether the supervisor can start, then exit.
-    Check,
+options! {
+    pub struct TreeOptions {
+        master: PathBuf = CONFIG,
+        log: LogOptions,
+        /// Stop all containers if the supervisor dies, instead of leaving them for the next supervisor to adopt
+        die_with_tree: bool = flag(&["--die-with-tree"]),
+        /// Print what a reload would start, stop, replace and keep, and exit
+        dry_run: bool = flag(&["--dry-run"]),
+        /// Reload the running lithos_tree, and exit with 1 if it rejects any part of the configuration
+        reload: bool = flag(&["--reload"]),
+        /// Check the master file, create its directories, and exit with 1 if lithos_tree cannot start with it
+        check: bool = flag(&["--check"]),
+    }
 }
 
-/// The command-line definition and manual page of `lithos_tree`.
-pub const TOOL: CliProgramSpec<LithosTreeFlag> = CliProgramSpec {
-    flags: &[
-        options::config(LithosTreeFlag::Config),
-        options::log_stderr(LithosTreeFlag::LogStderr),
-        options::log_level(LithosTreeFlag::LogLevel),
-        CliOption::new(
-            LithosTreeFlag::DieWithTree,
-            &["--die-with-tree"],
-            "Stop all containers if the supervisor dies, instead of leaving them for the next supervisor to adopt",
-        ),
-        CliOption::new(
-            LithosTreeFlag::DryRun,
-            &["--dry-run"],
-            "Print what a reload would start, stop, replace and keep, and exit",
-        ),
-        CliOption::new(
-            LithosTreeFlag::Reload,
-            &["--reload"],
-            "Reload the running lithos_tree, and exit with 1 if it rejects any part of the configuration",
-        ),
-        CliOption::new(
-            LithosTreeFlag::Check,
-            &["--check"],
-            "Check the master file, create its directories, and exit with 1 if lithos_tree cannot start with it",
-        ),
-    ],
-    value_completions: options::VALUE_COMPLETIONS,
+pub const TOOL: CliProgramSpec = CliProgramSpec {
     manual: ManPageContent {
         section: 8,
         description: &[include_str!("manual.txt")],
@@ -112,7 +81,7 @@ pub const TOOL: CliProgramSpec<LithosTreeFlag> = CliProgramSpec {
         ],
         see_also: &["lithos_check(8)", "lithos_switch(8)", "lithos_ps(8)"],
     },
-    ..CliProgramSpec::new("lithos_tree", "supervises the containers on this host")
+    ..CliProgramSpec::of::<TreeOptions>("lithos_tree", "supervises the containers on this host")
 };
 
 /// The path, parsed content and raw text of the host-wide configuration file, `master.yaml`.
@@ -130,17 +99,14 @@ pub struct LoadedMasterConfigFile {
 /// Loads the `master.yaml` that is named on the command line. After a reload, `state` holds the previous
 /// contents of that file. They are used if the file has become invalid.
 pub fn load(
-    parsed: &ParsedArgs<LithosTreeFlag>,
+    configured_path: &Path,
     state: Option<&SupervisorReexecSnapshot>,
 ) -> Result<LoadedMasterConfigFile, String> {
-    let configured_path = parsed
-        .last(LithosTreeFlag::Config)
-        .unwrap_or(crate::config::master::DEFAULT_PATH);
     let path = match state {
         Some(state) => state.master.clone(),
         // The working directory may be deleted later.
         None => std::path::absolute(configured_path)
-            .map_err(|e| format!("cannot resolve the path {configured_path}: {e}"))?,
+            .map_err(|e| format!("cannot resolve the path {}: {e}", configured_path.display()))?,
     };
     match (read_master(&path), state) {
         (Ok((master, text)), _) => Ok(LoadedMasterConfigFile { path, master, text }),

@@ -1,23 +1,16 @@
 //! Parses the arguments of project-defined commands and generates their help.
 
-use common::cli::{PositionalArg, PositionalArgArity};
+use common::cli::help_screen::HelpPage;
+use common::cli::{CliOptions, CommandLineGrammar, EarlyExit};
 use vagga_base::failure::VaggaError;
 use vagga_base::options::ContainerRebuildPolicy;
 use vagga_project::config::{CommandScriptOrArgv, ProjectCommandConfig, ServiceGroupConfig};
 use vagga_run::supervision::supervise::select_services;
 use vagga_run::{UpOptions, UserCommandArguments};
 
-use super::parser::{ParsedVaggaArgs, VaggaCliParseResult, VaggaCommandLineGrammar};
-use super::table::{self, DETACH, EXCLUDE, KEEP_RUNNING, ONLY, RUNNING, SUPERVISE, VaggaCliOptionSpec, WAIT};
-use super::{compose_hints, globals};
+use super::compose_hints;
+use super::table::{GroupOptions, KeepRunningOptions};
 use crate::docopt::{DocoptSpec, DocoptValuesOrHelp};
-
-const SERVICES: &[PositionalArg] = &[PositionalArg {
-    name: "service",
-    arity: PositionalArgArity::Rest,
-    help: "Services to start with their dependencies (default: all)",
-    completion: RUNNING,
-}];
 
 /// The action that the arguments of a project command request.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -51,21 +44,28 @@ pub fn parse_arguments(
             };
             Ok(ProjectCommandCliAction::Run(arguments, None))
         } else {
-            parse_with_flags(name, command, &[], &[], args)
+            parse_options(name, command, args, |(), _| {
+                Ok(ProjectCommandCliAction::Run(
+                    UserCommandArguments::default(),
+                    None,
+                ))
+            })
         }
     };
     match command {
         ProjectCommandConfig::Command(c) => forward_or_parse(&c.run, c.accepts_arguments),
         ProjectCommandConfig::CapsuleCommand(c) => forward_or_parse(&c.run, c.accepts_arguments),
         ProjectCommandConfig::Supervise(group) if group.keeps_running() => {
-            let mut action =
-                parse_with_flags(name, command, KEEP_RUNNING, SERVICES, args).map_err(|failure| {
-                    if args.iter().any(|arg| arg == "--on") {
-                        failure.with_hint(compose_hints::DEPLOY)
-                    } else {
-                        failure
-                    }
-                })?;
+            let mut action = parse_options(name, command, args, |options, grammar| {
+                up_action(name, group, options, grammar)
+            })
+            .map_err(|failure| {
+                if args.iter().any(|arg| arg == "--on") {
+                    failure.with_hint(compose_hints::DEPLOY)
+                } else {
+                    failure
+                }
+            })?;
             if let ProjectCommandCliAction::Run(arguments, mode) = &mut action {
                 select_with_dependencies(name, group, arguments)?;
                 check_up_options(group, arguments, *mode)
@@ -73,18 +73,20 @@ pub fn parse_arguments(
             }
             Ok(action)
         }
-        ProjectCommandConfig::Supervise(group) => parse_with_flags(name, command, SUPERVISE, &[], args)
-            .map_err(|failure| {
-                if args
-                    .iter()
-                    .any(|arg| ["-d", "--detach", "--wait"].contains(&arg.as_str()))
-                    || args.first().is_some_and(|arg| group.children.contains_key(arg))
-                {
-                    failure.with_hint(compose_hints::NEEDS_KEEP_RUNNING)
-                } else {
-                    failure
-                }
-            }),
+        ProjectCommandConfig::Supervise(group) => parse_options(name, command, args, |options, _| {
+            Ok(group_action(options, UserCommandArguments::default()))
+        })
+        .map_err(|failure| {
+            if args
+                .iter()
+                .any(|arg| ["-d", "--detach", "--wait"].contains(&arg.as_str()))
+                || args.first().is_some_and(|arg| group.children.contains_key(arg))
+            {
+                failure.with_hint(compose_hints::NEEDS_KEEP_RUNNING)
+            } else {
+                failure
+            }
+        }),
     }
 }
 
@@ -133,14 +135,10 @@ fn unknown_service(name: &str, group: &ServiceGroupConfig, service: &str) -> Vag
 /// Returns the services whose output `--attach` and `--no-attach` hide.
 fn hidden_services(
     name: &str,
-    command: &ProjectCommandConfig,
-    parsed: &ParsedVaggaArgs,
+    group: &ServiceGroupConfig,
+    shown: &[String],
+    mut hidden: Vec<String>,
 ) -> Result<Vec<String>, VaggaError> {
-    let ProjectCommandConfig::Supervise(group) = command else {
-        return Ok(Vec::new());
-    };
-    let shown = parsed.values(table::ATTACH.key);
-    let mut hidden = parsed.values(table::NO_ATTACH.key);
     if let Some(unknown) = shown
         .iter()
         .chain(&hidden)
@@ -224,71 +222,67 @@ fn parse_with_docopt(
     }
 }
 
-/// Parses the arguments of a command that does not pass them on. With empty `flags`, only `--help` is
-/// accepted.
-fn parse_with_flags(
+/// Parses the arguments of a command that does not pass them on, and converts them with `to_action`.
+fn parse_options<T: CliOptions>(
     name: &str,
     command: &ProjectCommandConfig,
-    flags: &[VaggaCliOptionSpec],
-    positionals: &[PositionalArg],
     args: &[String],
+    to_action: impl FnOnce(T, &CommandLineGrammar<'_>) -> Result<ProjectCommandCliAction, VaggaError>,
 ) -> Result<ProjectCommandCliAction, VaggaError> {
     let program = format!("vagga {name}");
-    let grammar = VaggaCommandLineGrammar {
-        program: &program,
-        about: command.common().description.as_deref().unwrap_or_default(),
-        flags,
-        positionals,
-        stop_at_first_positional: false,
-        keep_double_dash: false,
-    };
-    match grammar.parse(args) {
-        VaggaCliParseResult::Help(text) => Ok(ProjectCommandCliAction::Help(text)),
-        VaggaCliParseResult::UsageError(text) => Err(usage_error(text)),
-        VaggaCliParseResult::Success(parsed) => {
-            if parsed.last(table::MENU.key).is_some_and(|value| value != "false") {
-                return Err(usage_error(
-                    grammar.usage_error("vagga has no menu; write --menu=false"),
-                ));
-            }
-            if parsed.has(table::ABORT_ON_FAILURE.key) && parsed.has(table::ABORT_ON_EXIT.key) {
-                let text = "use only one of --abort-on-container-exit and --abort-on-container-failure";
-                return Err(usage_error(grammar.usage_error(text)));
-            }
-            let arguments = UserCommandArguments {
-                only: parsed.values(ONLY.key),
-                exclude: parsed.values(EXCLUDE.key),
-                positional: parsed.positionals.clone(),
-                detach: parsed.has(DETACH.key) || parsed.has(WAIT.key),
-                wait: parsed.has(WAIT.key),
-                up: UpOptions {
-                    named: Vec::new(),
-                    build: parsed.has(table::BUILD.key),
-                    force_recreate: parsed.has(table::FORCE_RECREATE.key),
-                    no_recreate: parsed.has(table::NO_RECREATE.key),
-                    hidden: hidden_services(name, command, &parsed)?,
-                    no_deps: parsed.has(table::NO_DEPS.key),
-                    remove_orphans: parsed.has(table::REMOVE_ORPHANS.key),
-                    renew_anonymous_volumes: parsed.has(table::RENEW_ANON_VOLUMES.key),
-                    abort_on_exit: parsed.has(table::ABORT_ON_EXIT.key)
-                        || parsed.has(table::ABORT_ON_FAILURE.key)
-                        || parsed.has(table::EXIT_CODE_FROM.key),
-                    aborts_only_on_failure: parsed.has(table::ABORT_ON_FAILURE.key),
-                    pull: globals::pull_policy(&parsed)?,
-                    stop_timeout: globals::seconds(&parsed, table::TIMEOUT)?,
-                    wait_timeout: globals::seconds(&parsed, table::WAIT_TIMEOUT)?
-                        .filter(|time| !time.is_zero()),
-                    exit_code_from: parsed.last(table::EXIT_CODE_FROM.key).map(String::from),
-                    watch: parsed.has(table::WATCH.key),
-                },
-                ..UserCommandArguments::default()
-            };
-            Ok(ProjectCommandCliAction::Run(
-                arguments,
-                globals::build_mode(&parsed),
-            ))
-        }
+    let about = command.common().description.as_deref().unwrap_or_default();
+    let grammar = CommandLineGrammar::of::<T>(&program);
+    match grammar.read(args) {
+        Ok(options) => to_action(options, &grammar),
+        Err(EarlyExit::Help) => Ok(ProjectCommandCliAction::Help(
+            HelpPage::new(grammar, about).full_text(),
+        )),
+        Err(EarlyExit::UsageError(text)) => Err(usage_error(text)),
     }
+}
+
+fn group_action(options: GroupOptions, mut arguments: UserCommandArguments) -> ProjectCommandCliAction {
+    arguments.only = options.only;
+    arguments.exclude = options.exclude;
+    ProjectCommandCliAction::Run(arguments, options.build_mode.map(Into::into))
+}
+
+fn up_action(
+    name: &str,
+    group: &ServiceGroupConfig,
+    options: KeepRunningOptions,
+    grammar: &CommandLineGrammar<'_>,
+) -> Result<ProjectCommandCliAction, VaggaError> {
+    if options.abort_on_failure && options.abort_on_exit {
+        let text = "use only one of --abort-on-container-exit and --abort-on-container-failure";
+        return Err(usage_error(grammar.usage_error(text)));
+    }
+    let arguments = UserCommandArguments {
+        positional: options.services,
+        detach: options.detach || options.wait,
+        wait: options.wait,
+        up: UpOptions {
+            named: Vec::new(),
+            build: options.build,
+            force_recreate: options.force_recreate,
+            no_recreate: options.no_recreate,
+            hidden: hidden_services(name, group, &options.attach, options.no_attach)?,
+            no_deps: options.no_deps,
+            remove_orphans: options.remove_orphans,
+            renew_anonymous_volumes: options.renew_anonymous_volumes,
+            abort_on_exit: options.abort_on_exit
+                || options.abort_on_failure
+                || options.exit_code_from.is_some(),
+            aborts_only_on_failure: options.abort_on_failure,
+            pull: options.pull.unwrap_or_default(),
+            stop_timeout: options.stop_timeout.duration,
+            wait_timeout: options.wait_timeout.filter(|time| !time.is_zero()),
+            exit_code_from: options.exit_code_from,
+            watch: options.watch,
+        },
+        ..UserCommandArguments::default()
+    };
+    Ok(group_action(options.group, arguments))
 }
 
 /// Creates a usage error from `text`, a message that the argument parser has already formatted.

@@ -1,14 +1,12 @@
 //! Defines built-in commands and runs them.
 
 use common::cli::help_screen::HelpPage;
-use common::cli::{CliOptions, CliSubcommandSpec, PositionalArg};
+use common::cli::{CliOption, CliOptions, CliSubcommandSpec, EarlyExit, PositionalArg};
 use vagga_base::failure::VaggaError;
 use vagga_base::options::VaggaGlobalOptions;
 use vagga_project::config::VaggaProject;
 
 use super::arguments::usage_error;
-use super::parser::{ParsedVaggaArgs, VaggaCliParseResult, VaggaCommandLineGrammar};
-use super::table::{VaggaCliOptionId, VaggaCliOptionSpec};
 use super::{commands, output, project};
 
 /// The built-in commands whose result depends on the variables of a Compose file.
@@ -24,52 +22,45 @@ const COMMANDS_WITH_COMPOSE_WARNINGS: [&str; 7] = [
 /// The built-in commands that need only the running processes of a project, and not its configuration.
 const CONTROL_COMMANDS: [&str; 9] = ["cp", "exec", "kill", "logs", "port", "ps", "stats", "stop", "top"];
 
-/// The function that implements a built-in command. It returns the exit code.
-#[derive(Clone, Copy)]
-pub enum BuiltinCommandHandler {
-    /// A handler that requires a vagga project. Configuration errors are reported before command-line errors.
-    Project(fn(&VaggaProject, &VaggaGlobalOptions, &ParsedVaggaArgs) -> Result<u8, VaggaError>),
-    /// A handler that also works outside a vagga project.
-    Standalone(fn(&VaggaGlobalOptions, &ParsedVaggaArgs) -> Result<u8, VaggaError>),
-    /// A handler that parses its own arguments, including `--help`.
-    RawArgs(fn(&VaggaGlobalOptions, &[String]) -> Result<u8, VaggaError>),
-    Typed(&'static dyn AnyHandler),
-}
-
 /// The function that implements a built-in command with the options `T`. It returns the exit code.
 pub enum Handler<T> {
     /// A handler that requires a vagga project. Configuration errors are reported before command-line errors.
     Project(fn(&VaggaProject, &VaggaGlobalOptions, T) -> Result<u8, VaggaError>),
     /// A handler that also works outside a vagga project.
     Standalone(fn(&VaggaGlobalOptions, T) -> Result<u8, VaggaError>),
+    /// A handler that parses its own arguments, including `--help`. `T` describes them for the help.
+    RawArgs(fn(&VaggaGlobalOptions, &[String]) -> Result<u8, VaggaError>),
 }
 
 /// A [`Handler`] with any type of options.
 pub trait AnyHandler {
-    fn needs_project(&self) -> bool;
+    /// Parses `args`, runs `command` and returns its exit code.
     fn run(
         &self,
         command: &BuiltinCommand,
         globals: &VaggaGlobalOptions,
-        parsed: ParsedVaggaArgs,
+        args: &[String],
     ) -> Result<u8, VaggaError>;
 }
 
 impl<T: CliOptions> AnyHandler for Handler<T> {
-    fn needs_project(&self) -> bool {
-        matches!(self, Handler::Project(_))
-    }
-
     fn run(
         &self,
         command: &BuiltinCommand,
         globals: &VaggaGlobalOptions,
-        mut parsed: ParsedVaggaArgs,
+        args: &[String],
     ) -> Result<u8, VaggaError> {
-        let options = T::read(&mut parsed).map_err(|message| command.usage_failure(&message));
-        match self {
-            Handler::Project(handler) => handler(&command.load_project(globals)?, globals, options?),
-            Handler::Standalone(handler) => handler(globals, options?),
+        match (self, command.read(args)) {
+            (Handler::RawArgs(handler), _) => handler(globals, args),
+            (_, Err(EarlyExit::Help)) => output::out(&command.help(args)),
+            (Handler::Standalone(handler), Ok(options)) => handler(globals, options),
+            (Handler::Standalone(_), Err(EarlyExit::UsageError(text))) => Err(usage_error(text)),
+            (Handler::Project(handler), Ok(options)) => {
+                handler(&command.load_project(globals)?, globals, options)
+            }
+            (Handler::Project(_), Err(EarlyExit::UsageError(text))) => {
+                project::load_to_describe(globals).and(Err(usage_error(text)))
+            }
         }
     }
 }
@@ -81,17 +72,15 @@ pub struct BuiltinCommand {
     pub name: &'static str,
     /// One-line summary, shown in the help and in command listings.
     pub about: &'static str,
-    pub handler: BuiltinCommandHandler,
+    pub handler: &'static dyn AnyHandler,
     /// Preformatted paragraphs that follow the options in the help.
     pub details: &'static str,
     /// Example command lines for the help.
     pub examples: &'static [&'static str],
     /// The command's options, apart from `--help`.
-    pub flags: &'static [VaggaCliOptionSpec],
+    pub flags: &'static [CliOption],
     /// The positional arguments, in order.
     pub positionals: &'static [PositionalArg],
-    /// Whether option parsing stops at the first positional argument.
-    pub stops_at_positional: bool,
     /// Whether all arguments except a leading `--help` are ignored.
     pub ignores_arguments: bool,
     /// Whether shell completion offers the command as soon as the user types `_`. Other built-in commands are
@@ -103,35 +92,10 @@ pub struct BuiltinCommand {
 
 impl BuiltinCommand {
     /// Creates a built-in command whose options are those of its handler.
-    pub const fn of<T: CliOptions>(
+    pub const fn new<T: CliOptions>(
         name: &'static str,
         about: &'static str,
         handler: &'static Handler<T>,
-    ) -> BuiltinCommand {
-        BuiltinCommand::new(name, about, BuiltinCommandHandler::Typed(handler))
-            .flags(T::FLAGS)
-            .positionals(T::POSITIONALS)
-    }
-
-    fn load_project(&self, globals: &VaggaGlobalOptions) -> Result<VaggaProject, VaggaError> {
-        let project = if CONTROL_COMMANDS.contains(&self.name) {
-            project::load_to_control(globals)?
-        } else if self.name == commands::down::COMMAND.name {
-            commands::down::load_project(globals)?
-        } else {
-            project::load_checked(globals)?
-        };
-        if globals.application.is_none() && COMMANDS_WITH_COMPOSE_WARNINGS.contains(&self.name) {
-            project.log_compose_warnings();
-        }
-        Ok(project)
-    }
-
-    /// Creates a built-in command without options or positional arguments.
-    pub const fn new(
-        name: &'static str,
-        about: &'static str,
-        handler: BuiltinCommandHandler,
     ) -> BuiltinCommand {
         BuiltinCommand {
             name,
@@ -139,9 +103,8 @@ impl BuiltinCommand {
             handler,
             details: "",
             examples: &[],
-            flags: &[],
-            positionals: &[],
-            stops_at_positional: false,
+            flags: T::FLAGS,
+            positionals: T::POSITIONALS,
             ignores_arguments: false,
             is_common: true,
             is_overridable: false,
@@ -163,24 +126,6 @@ impl BuiltinCommand {
 
     pub const fn details(self, details: &'static str) -> BuiltinCommand {
         BuiltinCommand { details, ..self }
-    }
-
-    /// Sets the command's options.
-    pub const fn flags(self, flags: &'static [VaggaCliOptionSpec]) -> BuiltinCommand {
-        BuiltinCommand { flags, ..self }
-    }
-
-    /// Sets the command's positional arguments.
-    pub const fn positionals(self, positionals: &'static [PositionalArg]) -> BuiltinCommand {
-        BuiltinCommand { positionals, ..self }
-    }
-
-    /// Stops option parsing at the first positional argument.
-    pub const fn stop_at_positional(self) -> BuiltinCommand {
-        BuiltinCommand {
-            stops_at_positional: true,
-            ..self
-        }
     }
 
     /// Makes the command ignore extra arguments.
@@ -207,7 +152,7 @@ impl BuiltinCommand {
 
     /// Converts this built-in command to the subcommand description that the command-line parser shared by
     /// all tools uses.
-    pub const fn command(&self) -> CliSubcommandSpec<VaggaCliOptionId> {
+    pub const fn spec(&self) -> CliSubcommandSpec {
         CliSubcommandSpec {
             name: self.name,
             about: self.about,
@@ -216,88 +161,61 @@ impl BuiltinCommand {
         }
     }
 
+    pub fn stops_at_positional(&self) -> bool {
+        self.spec().grammar(self.name).stops_at_positional()
+    }
+
     /// Parses `args`, runs the command and returns its exit code.
     pub fn run(&self, globals: &VaggaGlobalOptions, args: &[String]) -> Result<u8, VaggaError> {
-        match (self.handler, self.parse(args)) {
-            (BuiltinCommandHandler::RawArgs(handler), _) => handler(globals, args),
-            (_, VaggaCliParseResult::Help(text)) => output::out(&text),
-            (BuiltinCommandHandler::Standalone(handler), VaggaCliParseResult::Success(parsed)) => {
-                handler(globals, &parsed)
-            }
-            (BuiltinCommandHandler::Standalone(_), VaggaCliParseResult::UsageError(text)) => {
-                Err(usage_error(text))
-            }
-            (BuiltinCommandHandler::Project(handler), VaggaCliParseResult::Success(parsed)) => {
-                handler(&self.load_project(globals)?, globals, &parsed)
-            }
-            (BuiltinCommandHandler::Typed(handler), VaggaCliParseResult::Success(parsed)) => {
-                handler.run(self, globals, parsed)
-            }
-            (BuiltinCommandHandler::Typed(handler), VaggaCliParseResult::UsageError(text)) => {
-                if handler.needs_project() {
-                    project::load_to_describe(globals)?;
-                }
-                Err(usage_error(text))
-            }
-            (BuiltinCommandHandler::Project(_), VaggaCliParseResult::UsageError(text)) => {
-                project::load_to_describe(globals).and(Err(usage_error(text)))
-            }
+        self.handler.run(self, globals, args)
+    }
+
+    fn load_project(&self, globals: &VaggaGlobalOptions) -> Result<VaggaProject, VaggaError> {
+        let project = if CONTROL_COMMANDS.contains(&self.name) {
+            project::load_to_control(globals)?
+        } else if self.name == commands::down::COMMAND.name {
+            commands::down::load_project(globals)?
+        } else {
+            project::load_checked(globals)?
+        };
+        if globals.application.is_none() && COMMANDS_WITH_COMPOSE_WARNINGS.contains(&self.name) {
+            project.log_compose_warnings();
         }
+        Ok(project)
     }
 
     /// Parses the command's arguments.
-    pub fn parse(&self, args: &[String]) -> VaggaCliParseResult {
+    pub fn read<T: CliOptions>(&self, args: &[String]) -> Result<T, EarlyExit> {
         if commands::is_help_request(args) {
-            return VaggaCliParseResult::Help(self.help(args));
+            return Err(EarlyExit::Help);
         }
-        if self.ignores_arguments {
-            return VaggaCliParseResult::Success(ParsedVaggaArgs::default());
-        }
-        match self.with_grammar(|grammar| grammar.parse(args)) {
-            VaggaCliParseResult::Help(_) => VaggaCliParseResult::Help(self.help(args)),
-            outcome => outcome,
-        }
+        let args = if self.ignores_arguments { &[] } else { args };
+        self.spec().grammar(&self.program()).read(args)
     }
 
     /// Returns the help that `args` requests.
     pub fn help(&self, args: &[String]) -> String {
-        let mut arguments = self.with_grammar(|grammar| grammar.help());
-        let remote = BuiltinCommand::find_typed(commands::application::WITH_ON, self.name);
-        if remote.is_some_and(|remote| remote.about != self.about) {
-            let note = format!(
-                "For a deployed application, see `vagga {} --on shop --help`.",
-                self.name
-            );
-            // The description is the second paragraph.
-            let end = arguments
-                .match_indices("\n\n")
-                .nth(1)
-                .map_or(arguments.len(), |(index, _)| index);
-            arguments.insert_str(end, &format!("\n{note}"));
-        }
+        let program = self.program();
         let is_remote = self.examples.iter().all(|example| example.contains(" --on "));
-        let page = HelpPage {
-            program: &format!("vagga {}{}", self.name, if is_remote { " --on APP" } else { "" }),
-            arguments,
+        let mut page = HelpPage {
+            program: &format!("{program}{}", if is_remote { " --on APP" } else { "" }),
             examples: self.examples,
             details: self.details.into(),
+            ..HelpPage::new(self.spec().grammar(&program), self.about)
         };
+        let remote = BuiltinCommand::find_typed(commands::application::WITH_ON, self.name);
+        if remote.is_some_and(|remote| remote.about != self.about) {
+            page.description += &format!("For a deployed application, see `{program} --on shop --help`.\n");
+        }
         page.text(args)
     }
 
     /// Returns a usage error for a problem that the argument parser cannot detect.
     pub fn usage_failure(&self, message: &str) -> VaggaError {
-        usage_error(self.with_grammar(|grammar| grammar.usage_error(message)))
+        usage_error(self.spec().grammar(&self.program()).usage_error(message))
     }
 
-    fn with_grammar<T>(&self, f: impl FnOnce(&VaggaCommandLineGrammar<'_>) -> T) -> T {
-        f(&VaggaCommandLineGrammar {
-            program: &format!("vagga {}", self.name),
-            about: self.about,
-            flags: self.flags,
-            positionals: self.positionals,
-            stop_at_first_positional: self.stops_at_positional,
-            keep_double_dash: false,
-        })
+    fn program(&self) -> String {
+        format!("vagga {}", self.name)
     }
 }

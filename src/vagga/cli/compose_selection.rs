@@ -4,35 +4,11 @@ use std::path::{Path, PathBuf};
 
 use vagga_base::failure::{VaggaError, exit};
 use vagga_base::options::VaggaGlobalOptions;
+use vagga_compose::COMPOSE_FILE_NAMES;
 use vagga_compose::variables::parse_env_file;
-use vagga_compose::{COMPOSE_FILE_NAMES, normalize_project_name};
 use vagga_project::config::{load, lookup};
 
 use super::dispatch::{current_dir, env_var};
-use super::parser::ParsedVaggaArgs;
-use super::table::{PROFILE, PROJECT_DIRECTORY, PROJECT_NAME};
-
-/// Rejects an invalid project name, and options that a deployed application would ignore.
-pub fn check_options(globals: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Result<(), VaggaError> {
-    let options = [
-        (PROJECT_NAME, "--on already names the application"),
-        (PROFILE, "set `compose: {profiles: [NAME]}` in the deploy file"),
-        (PROJECT_DIRECTORY, "run vagga in that directory"),
-    ];
-    for (option, hint) in options {
-        if globals.application.is_some() && parsed.has(option.key) {
-            let message = format!("{} cannot be used with --on", option.names[0]);
-            return Err(VaggaError::new(message).with_exit(exit::USAGE).with_hint(hint));
-        }
-    }
-    match &globals.project_name {
-        Some(name) if normalize_project_name(name) != *name => Err(VaggaError::new(format!(
-            "invalid project name {name:?}; use lowercase letters, digits, `-` and `_`"
-        ))
-        .with_exit(exit::USAGE)),
-        _ => Ok(()),
-    }
-}
 
 /// Returns the absolute paths of the Compose files `names`.
 pub fn resolve_files(dir: &Path, names: &[String]) -> Result<Vec<PathBuf>, VaggaError> {

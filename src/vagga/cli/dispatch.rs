@@ -7,19 +7,17 @@ use std::env;
 use std::ffi::OsString;
 use std::path::PathBuf;
 
+use common::cli::EarlyExit;
 use vagga_base::failure::{VaggaError, exit};
 use vagga_base::log;
 use vagga_base::options::VaggaGlobalOptions;
 use vagga_project::config::{VaggaProject, owner};
 
 use super::builtin::BuiltinCommand;
-use super::parser::{GLOBAL_GRAMMAR, ParsedVaggaArgs, VaggaCliParseResult};
 use super::resolve;
 use super::run::{self, RequestedProjectCommand};
-use super::table::{FILE, PROJECT_DIRECTORY, RUN_MULTI, VERSION};
-use super::{
-    commands, compose_consent, compose_selection, globals, help, invocation, listing, output, project,
-};
+use super::table::{FILE, GLOBAL_GRAMMAR, GlobalOptions, PROJECT_DIRECTORY};
+use super::{commands, compose_consent, globals, help, invocation, listing, output, project};
 
 /// Runs vagga with the process's arguments, environment and current directory, and returns the exit code.
 pub fn main() -> u8 {
@@ -90,19 +88,19 @@ fn run_command_line(args: Vec<OsString>) -> Result<u8, VaggaError> {
         .iter()
         .any(|arg| arg == common::cli::help_screen::FULL_HELP_OPTION);
     let outcome = match invocation::utf8_args(args.into_iter()) {
-        Ok(args) => GLOBAL_GRAMMAR.parse(&args),
+        Ok(args) => GLOBAL_GRAMMAR.read::<GlobalOptions>(&args),
         Err(failure) => return project::load_default().and(Err(failure)),
     };
     match outcome {
-        VaggaCliParseResult::Help(_) if wants_full_help => output::out(&help::with_options()),
-        VaggaCliParseResult::Help(_) => output::out(&help::first_screen()),
+        Err(EarlyExit::Help) if wants_full_help => output::out(&help::with_options()),
+        Err(EarlyExit::Help) => output::out(&help::first_screen()),
         // An error about the default project would be misleading.
-        VaggaCliParseResult::UsageError(text) if selects_project => Err(super::arguments::usage_error(text)),
-        VaggaCliParseResult::UsageError(text) => {
+        Err(EarlyExit::UsageError(text)) if selects_project => Err(super::arguments::usage_error(text)),
+        Err(EarlyExit::UsageError(text)) => {
             project::load_default().and(Err(super::arguments::usage_error(text)))
         }
-        VaggaCliParseResult::Success(parsed) if parsed.has(VERSION.key) => output::out(&version()),
-        VaggaCliParseResult::Success(parsed) => run_parsed(&parsed),
+        Ok(options) if options.version => output::out(&version()),
+        Ok(options) => run_parsed(&options),
     }
 }
 
@@ -112,12 +110,11 @@ pub fn version() -> String {
 }
 
 /// Runs the command selected by a successfully parsed command line.
-fn run_parsed(parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
-    let mut globals = globals::read(parsed);
-    let multi_commands = parsed.values(RUN_MULTI.key);
-    let Some((name, args)) = parsed.positionals.split_first() else {
-        commands::application::check_options(&globals, parsed, None)?;
-        compose_selection::check_options(&globals, parsed)?;
+fn run_parsed(options: &GlobalOptions) -> Result<u8, VaggaError> {
+    let mut globals = globals::read(options.clone());
+    let multi_commands = options.run_multi.clone();
+    let Some(name) = &options.command else {
+        globals::check(&globals, options, None)?;
         return if multi_commands.is_empty() {
             overview(&project::load_to_describe(&globals)?)
         } else {
@@ -128,10 +125,9 @@ fn run_parsed(parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
         let text = GLOBAL_GRAMMAR.usage_error(&format!("Unexpected argument {name}"));
         return project::load_default().and(Err(super::arguments::usage_error(text)));
     }
-    let mut args = args.to_vec();
+    let mut args = options.args.clone();
     let builtin = resolve::builtin(name, &mut args, &mut globals)?;
-    commands::application::check_options(&globals, parsed, builtin)?;
-    compose_selection::check_options(&globals, parsed)?;
+    globals::check(&globals, options, builtin)?;
     if let Some(builtin) = builtin {
         return builtin.run(&globals, &args);
     }

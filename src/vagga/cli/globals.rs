@@ -1,81 +1,93 @@
 //! Reads the global options, which precede the command name.
 
-use std::time::Duration;
-
-use vagga_base::failure::VaggaError;
-use vagga_base::options::{ContainerRebuildPolicy, VaggaGlobalOptions};
+use vagga_base::failure::{VaggaError, exit};
+use vagga_base::options::VaggaGlobalOptions;
+use vagga_compose::normalize_project_name;
 use vagga_project::config::VaggaProject;
-use vagga_run::ImagePullPolicy;
 
+use super::builtin::BuiltinCommand;
+use super::commands::application::{DEPLOY, check_application_name, unsupported};
 use super::dispatch::env_var;
-use super::parser::ParsedVaggaArgs;
-use super::table::{
-    CONTAINERS_ONLY, ENV, ENV_FILE, FILE, IGNORE_OWNER_CHECK, ISOLATE_NETWORK, NO_BUILD, NO_IMAGE_DOWNLOAD,
-    NO_PREREQUISITES, NO_VERSION_CHECK, OLD_VOLUMES, ON, PROFILE, PROJECT_DIRECTORY, PROJECT_NAME, PULL,
-    USE_ENV, VERBOSE, VaggaCliOptionSpec,
-};
+use super::table::{BuildMode, ENV, GlobalOptions, LOCAL_ONLY};
 
-/// Extracts the global options from a parsed command line.
-pub fn read(parsed: &ParsedVaggaArgs) -> VaggaGlobalOptions {
+/// Returns the global options that the rest of vagga uses.
+pub fn read(options: GlobalOptions) -> VaggaGlobalOptions {
     let pair = |text: String| match text.split_once('=') {
         Some((name, value)) => (name.to_string(), Some(value.to_string())),
         None => (text, None),
     };
     VaggaGlobalOptions {
-        environ: parsed.values(ENV.key).into_iter().map(pair).collect(),
-        use_env: parsed.values(USE_ENV.key),
-        env_files: parsed.values(ENV_FILE.key),
-        compose_files: parsed
-            .values(FILE.key)
-            .iter()
-            .map(|text| short_option_value(text).into())
-            .collect(),
-        project_name: parsed
-            .last(PROJECT_NAME.key)
-            .filter(|name| !name.is_empty())
-            .map(String::from),
-        old_volumes: parsed.last(OLD_VOLUMES.key).map(String::from),
-        project_dir: parsed.last(PROJECT_DIRECTORY.key).map(String::from),
-        profiles: parsed.values(PROFILE.key),
+        environ: options.environ.into_iter().map(pair).collect(),
+        use_env: options.use_env,
+        env_files: options.env_files,
+        compose_files: options.compose_files,
+        project_name: options.project_name.filter(|name| !name.is_empty()),
+        old_volumes: options.old_volumes,
+        project_dir: options.project_dir,
+        profiles: options.profiles,
         has_plain_name: false,
-        ignore_owner_check: parsed.has(IGNORE_OWNER_CHECK.key),
-        no_prerequisites: parsed.has(NO_PREREQUISITES.key),
-        containers_only: parsed.has(CONTAINERS_ONLY.key),
-        isolate_network: parsed.has(ISOLATE_NETWORK.key),
-        verbose: parsed.has(VERBOSE.key),
-        application: parsed.last(ON.key).map(String::from),
-        build_mode: build_mode(parsed).unwrap_or_default(),
+        ignore_owner_check: options.ignore_owner_check,
+        no_prerequisites: options.no_prerequisites,
+        containers_only: options.containers_only,
+        isolate_network: options.isolate_network,
+        verbose: options.verbose,
+        application: options.application,
+        build_mode: options.build_mode.map(Into::into).unwrap_or_default(),
     }
 }
 
-/// Removes the equals sign that Compose allows after a short option, as in `-t=0`.
-fn short_option_value(text: &str) -> &str {
-    text.strip_prefix('=').unwrap_or(text)
+/// Rejects an invalid project name, and options that a deployed application would ignore.
+pub fn check(
+    globals: &VaggaGlobalOptions,
+    options: &GlobalOptions,
+    builtin: Option<&BuiltinCommand>,
+) -> Result<(), VaggaError> {
+    if let Some(application) = &globals.application {
+        check_for_application(application, options, builtin)?;
+    }
+    match &globals.project_name {
+        Some(name) if normalize_project_name(name) != *name => Err(VaggaError::new(format!(
+            "invalid project name {name:?}; use lowercase letters, digits, `-` and `_`"
+        ))
+        .with_exit(exit::USAGE)),
+        _ => Ok(()),
+    }
 }
 
-/// Returns the value of an option such as `--timeout`.
-pub fn seconds(parsed: &ParsedVaggaArgs, option: VaggaCliOptionSpec) -> Result<Option<Duration>, VaggaError> {
-    let parse = |text| {
-        let seconds: u32 = short_option_value(text).parse().map_err(|_| {
-            VaggaError::usage(format!(
-                "{} must be a whole number of seconds",
-                option.names.join(", ")
-            ))
-        })?;
-        Ok(Duration::from_secs(seconds.into()))
+fn check_for_application(
+    application: &str,
+    options: &GlobalOptions,
+    builtin: Option<&BuiltinCommand>,
+) -> Result<(), VaggaError> {
+    check_application_name(application, "vagga --on APP COMMAND")?;
+    let refuse = |name: &str, hint: &str| {
+        let error = VaggaError::new(format!("{name} cannot be used with --on"));
+        Err(error.with_exit(exit::USAGE).with_hint(hint))
     };
-    parsed.last(option.key).map(parse).transpose()
-}
-
-pub fn pull_policy(parsed: &ParsedVaggaArgs) -> Result<ImagePullPolicy, VaggaError> {
-    match parsed.last(PULL.key) {
-        None | Some("missing" | "policy") => Ok(ImagePullPolicy::Missing),
-        Some("always") => Ok(ImagePullPolicy::Always),
-        Some("never") => Ok(ImagePullPolicy::Never),
-        Some(other) => Err(VaggaError::usage(format!(
-            "--pull must be always, missing or never, not {other:?}"
-        ))),
+    let use_deploy_file =
+        format!("remove the option; production settings belong in {application}.deploy.yaml");
+    if !options.environ.is_empty() && builtin.is_none_or(|builtin| builtin.name != DEPLOY.name) {
+        return refuse(ENV.names[0], &use_deploy_file);
     }
+    if let Some(option) = options.given.find::<GlobalOptions>(LOCAL_ONLY) {
+        return refuse(option.names[0], &use_deploy_file);
+    }
+    if options.command.is_none() {
+        return Err(unsupported(format!("--on {application} needs a command")));
+    }
+    if options.project_name.is_some() {
+        return refuse("-p", "--on already names the application");
+    }
+    if !options.profiles.is_empty() {
+        return refuse(
+            "--profile",
+            "set `compose: {profiles: [NAME]}` in the deploy file",
+        );
+    }
+    if options.project_dir.is_some() {
+        return refuse("--project-directory", "run vagga in that directory");
+    }
+    Ok(())
 }
 
 /// Returns whether `--remove-orphans` is set, directly or through Compose's variable.
@@ -86,50 +98,31 @@ pub fn removes_orphans(project: &VaggaProject, is_requested: bool) -> bool {
     is_requested || !project.compose.files.is_empty() && value.is_some_and(is_true)
 }
 
-/// Returns the build mode that the last flag such as `--no-build` or `--no-version-check` selects, if there
-/// is such a flag.
-pub fn build_mode(parsed: &ParsedVaggaArgs) -> Option<ContainerRebuildPolicy> {
-    let modes = [
-        (NO_IMAGE_DOWNLOAD, ContainerRebuildPolicy::NoImageDownload),
-        (NO_BUILD, ContainerRebuildPolicy::NoBuild),
-        (NO_VERSION_CHECK, ContainerRebuildPolicy::NoVersionCheck),
-    ];
-    let mode = |key| {
-        modes
-            .iter()
-            .find(|(flag, _)| flag.key == key)
-            .map(|(_, mode)| *mode)
-    };
-    parsed.options.iter().rev().find_map(|(key, _)| mode(*key))
-}
-
 /// Returns a copy of `globals` in which flags such as `--no-build` that follow a built-in command's name
 /// override the global build mode.
-pub fn with_build_mode(globals: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> VaggaGlobalOptions {
+pub fn with_build_mode(globals: &VaggaGlobalOptions, mode: Option<BuildMode>) -> VaggaGlobalOptions {
     VaggaGlobalOptions {
-        build_mode: build_mode(parsed).unwrap_or(globals.build_mode),
+        build_mode: mode.map_or(globals.build_mode, Into::into),
         ..globals.clone()
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use vagga_base::options::ContainerRebuildPolicy;
+
     use super::*;
+    use crate::table::GLOBAL_GRAMMAR;
 
     #[test]
     fn last_build_mode_wins_and_variables_keep_their_order() {
-        let parsed = ParsedVaggaArgs {
-            options: vec![
-                (NO_VERSION_CHECK.key, None),
-                (ENV.key, Some("A=b=c".into())),
-                (NO_BUILD.key, None),
-                (ENV.key, Some("Z".into())),
-            ],
-            positionals: Vec::new(),
-        };
-        let g = read(&parsed);
+        let line = ["--no-version-check", "-E", "A=b=c", "--no-build", "-E", "Z"].map(String::from);
+        let g = read(GLOBAL_GRAMMAR.read(&line).unwrap());
         assert_eq!(g.build_mode, ContainerRebuildPolicy::NoBuild);
         assert_eq!(g.environ, [("A".into(), Some("b=c".into())), ("Z".into(), None)]);
-        assert_eq!(read(&ParsedVaggaArgs::default()), VaggaGlobalOptions::default());
+        assert_eq!(
+            read(GLOBAL_GRAMMAR.read(&[]).unwrap()),
+            VaggaGlobalOptions::default()
+        );
     }
 }

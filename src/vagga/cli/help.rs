@@ -1,9 +1,9 @@
 //! The output of `vagga --help`, which has the everyday commands, and of `vagga --help-all`.
 
+use common::cli::help_screen::options_section;
 use common::cli::help_section;
 
-use super::parser::GLOBAL_GRAMMAR;
-use super::table::TOOL;
+use super::table::{GLOBAL_GRAMMAR, TOOL};
 
 const INTRODUCTION: &str = "Usage:
   vagga [-f COMPOSE_FILE] [OPTIONS] COMMAND [ARGS ...]
@@ -56,8 +56,10 @@ pub fn everyday_names() -> impl Iterator<Item = &'static str> {
 }
 
 fn section(title: &str, rows: &[HelpRow]) -> String {
-    let rows = Vec::from_iter(rows.iter().map(|(names, about)| (names.join(", "), *about)));
-    help_section(title, rows.iter().map(|(term, about)| (term.as_str(), *about)))
+    help_section(
+        title,
+        rows.iter().map(|(names, about)| (names.join(", "), *about)),
+    )
 }
 
 fn sections(development: &[HelpRow]) -> String {
@@ -74,12 +76,8 @@ pub fn first_screen() -> String {
 }
 
 pub fn with_options() -> String {
-    let text = GLOBAL_GRAMMAR.help();
-    let options = text
-        .split_once("Optional arguments:")
-        .map_or("", |(_, options)| options);
     first_screen()
-        + "If a project's command hides a built-in NAME, write _NAME.\n\nOptions, which precede the command:"
-        + options
+        + "If a project's command hides a built-in NAME, write _NAME.\n"
+        + &options_section("Options, which precede the command", GLOBAL_GRAMMAR.flags)
         + &TOOL.exit_help()
 }

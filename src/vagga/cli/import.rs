@@ -2,28 +2,25 @@
 
 use std::path::Path;
 
+use common::cli::{CliOption, flag};
 use vagga_base::failure::VaggaError;
 use vagga_project::import;
 use vagga_project::import::GeneratedVaggaConfig;
 
 use super::output;
-use super::parser::ParsedVaggaArgs;
-use super::table::{VaggaCliOptionSpec, flag};
 use crate::check::database_dirs;
 
 /// The flag that prints the generated file instead of writing it.
-pub const STDOUT: VaggaCliOptionSpec = flag(
-    &["--stdout"],
-    "Print the complete configuration instead of writing a file",
-);
+pub const STDOUT: CliOption =
+    flag(&["--stdout"]).help("Print the complete configuration instead of writing a file");
 
 /// Writes the generated `vagga.yaml` and prints notes and next steps. With `--stdout`, only prints the file.
 pub fn write_or_print(
     dir: &Path,
     generated: &GeneratedVaggaConfig,
-    parsed: &ParsedVaggaArgs,
+    only_prints: bool,
 ) -> Result<u8, VaggaError> {
-    if parsed.has(STDOUT.key) {
+    if only_prints {
         return output::out(&generated.text);
     }
     import::write(dir, &generated.text)?;

@@ -1,4 +1,5 @@
-//! vagga's command line. The parser, help, man page and shell completion are all generated from one table of flags.
+//! vagga's command line. The parser, help, man page and shell completion are all generated from the commands' types
+//! of options.
 //!
 //! `dispatch` is the entry point, and `commands` has a file for each built-in command.
 
@@ -24,7 +25,8 @@ mod manual_config;
 mod names;
 mod one_off;
 mod output;
-mod parser;
+#[cfg(test)]
+mod parser_tests;
 mod prerequisites;
 #[cfg(test)]
 mod prerequisites_tests;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::path::PathBuf;
 
+use common::cli::{flag, options};
 use common::config::problem;
 use vagga_project::config::{ProjectCommandConfig, ProjectConfig};
 
@@ -14,20 +15,22 @@ const UNGROUPED_HEADING: &str = "Available commands";
 /// Width of the name column. A longer name has its description on the next line.
 const NAME_WIDTH: usize = 19;
 
-/// Options of `vagga list`.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct CommandListOptions {
-    /// Whether to include hidden and built-in commands.
-    pub all: bool,
-    /// Whether to list only built-in commands.
-    pub builtins: bool,
-    /// Whether to print `NAME:DESCRIPTION` lines for zsh completion, using the first line of each
-    /// description.
-    pub zsh: bool,
-    /// Whether to omit aliases.
-    pub no_aliases: bool,
-    /// Whether to show the file that defines each command.
-    pub verbose: bool,
+options! {
+    #[derive(Copy, Default, PartialEq, Eq)]
+    pub struct CommandListOptions {
+        /// List containers instead of commands
+        containers: bool = flag(&["--containers"]),
+        /// Include built-in commands and hidden commands, whose names start with an underscore
+        all: bool = flag(&["-A", "--all", "--hidden"]),
+        /// List built-in commands only
+        builtins: bool = flag(&["--builtin"]),
+        /// Print NAME:DESCRIPTION lines for zsh completion
+        zsh: bool = flag(&["--zsh"]),
+        /// Omit aliases
+        no_aliases: bool = flag(&["--no-aliases"]),
+        /// Show the file that defines each command
+        verbose: bool = flag(&["-v", "--verbose"]),
+    }
 }
 
 /// Returns the list of commands that `vagga` prints when run without arguments. The list has one section for

@@ -1,11 +1,11 @@
 //! Generates the vagga(1) man page from the definitions of vagga's options and built-in commands. View it
 //! with `vagga man | man -l -`.
 
-use common::cli::ManPageContent;
 use common::cli::manual::{self, flag};
+use common::cli::{CliOptions, ManPageContent};
 
 use super::commands;
-use super::table::{KEEP_RUNNING, TOOL};
+use super::table::{KeepRunningOptions, TOOL};
 
 /// The parts of the man page that are not generated from the definitions of options and built-in commands.
 pub const MANUAL: ManPageContent = ManPageContent {
@@ -67,10 +67,10 @@ const ENVIRONMENT: &[(&str, &str)] = &[
 pub fn page() -> String {
     let mut text = manual::page(&TOOL);
     text.push_str(".SH OPTIONS OF SUPERVISED GROUPS\n");
-    KEEP_RUNNING.iter().for_each(|f| flag(&mut text, f));
+    KeepRunningOptions::FLAGS.iter().for_each(|f| flag(&mut text, f));
     text.push_str(".SH COMMANDS WITH \\-\\-on\n");
     for builtin in commands::application::WITH_ON {
-        manual::command(&mut text, builtin.name, &builtin.command());
+        manual::command(&mut text, builtin.name, &builtin.spec());
         if !builtin.details.is_empty() {
             manual::preformatted(&mut text, builtin.details);
         }
@@ -87,7 +87,7 @@ pub fn page() -> String {
 mod tests {
     use common::cli::manual::escape;
 
-    use super::super::table::GLOBAL;
+    use super::super::table::GlobalOptions;
     use super::*;
 
     #[test]
@@ -95,9 +95,9 @@ mod tests {
         let page = page();
         assert!(page.starts_with(".TH VAGGA 1 "));
         let builtin_flags = commands::ALL.iter().flat_map(|b| b.flags);
-        for name in GLOBAL
+        for name in GlobalOptions::FLAGS
             .iter()
-            .chain(KEEP_RUNNING)
+            .chain(KeepRunningOptions::FLAGS)
             .chain(builtin_flags)
             .flat_map(|f| f.names)
         {

@@ -6,12 +6,12 @@ use common::cli::OptionValueKind;
 use common::config::document::read_inside;
 use vagga_base::failure::{VaggaError, exit};
 use vagga_base::options::VaggaGlobalOptions;
+use vagga_deploy::release::DeployOptions;
 use vagga_project::config::{ProjectConfig, load};
 
 use super::builtin::BuiltinCommand;
 use super::commands::application::{self, WITH_ON};
 use super::commands::{ALL, deploy};
-use super::parser::VaggaCliParseResult;
 use super::project;
 use super::table::FILE;
 
@@ -97,10 +97,8 @@ pub fn builtin(
             .ok_or_else(|| application::unsupported(format!("{name} cannot be used with --on")));
     }
     if builtin.name == deploy::COMMAND.name {
-        match application::DEPLOY.parse(args) {
-            VaggaCliParseResult::Success(parsed)
-                if parsed.positionals.is_empty() || parsed.has(application::PULL.key) =>
-            {
+        match application::DEPLOY.read::<DeployOptions>(args) {
+            Ok(options) if options.services.is_empty() || options.pull => {
                 globals.application = Some(application::only_application(globals)?)
             }
             // A Compose user who writes `deploy web` does not mean the bare image that `_deploy web` uploads.
@@ -165,7 +163,7 @@ fn take_on_option(
             .iter()
             .any(|flag| flag.value != OptionValueKind::Flag && flag.names.contains(&word.as_str()));
         positionals += usize::from(!word.starts_with('-') || positionals > 0);
-        let is_last = word == "--" || builtin.stops_at_positional && positionals > 1;
+        let is_last = word == "--" || builtin.stops_at_positional() && positionals > 1;
         args.push(word);
         if is_last {
             break;

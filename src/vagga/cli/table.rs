@@ -1,16 +1,18 @@
 //! The table of vagga's options and built-in commands. The parser, help, listings, shell completion and man
 //! page are generated from it.
 
+use std::time::Duration;
+
+pub use common::application::command_line::JSON;
 use common::cli::{
-    CliProgramSpec, CliSubcommandSpec, PositionalArg, PositionalArgArity, ShellCompletionKind,
+    CliOption, CliOptions, CliProgramSpec, CliSubcommandSpec, CommandLineGrammar, GivenOptions,
+    PositionalArg, ShellCompletionKind, flag, option, options, positional,
 };
+use vagga_base::options::ContainerRebuildPolicy;
+use vagga_run::ImagePullPolicy;
 
 use super::commands::ALL;
 use super::manual::MANUAL;
-
-/// Identifies a command-line option by its first name. Only [`flag`] creates these IDs, so code can look up
-/// only options that exist.
-pub type VaggaCliOptionId = &'static str;
 
 /// Completes the name of any container.
 pub const CONTAINERS: ShellCompletionKind = ShellCompletionKind::Dynamic("container");
@@ -23,303 +25,216 @@ pub const SERVICES: ShellCompletionKind = common::application::command_line::SER
 /// Completes the name of a project command or built-in command.
 pub const COMMANDS: ShellCompletionKind = ShellCompletionKind::Dynamic("command");
 
-/// A command-line option of vagga.
-pub type VaggaCliOptionSpec = common::cli::CliOption<VaggaCliOptionId>;
+/// The tag of the options that `--on` refuses.
+pub const LOCAL_ONLY: &str = "local only";
+/// The tag of the options that `run --on` refuses.
+pub const LOCAL_RUN_ONLY: &str = "local run only";
 
-/// Creates an option that takes no value.
-pub const fn flag(names: &'static [&'static str], help: &'static str) -> VaggaCliOptionSpec {
-    VaggaCliOptionSpec::new(names[0], names, help)
+/// Declares an option of Docker Compose that does not change the outcome of its command.
+pub const fn ignored(option: CliOption) -> CliOption {
+    option
+        .help("Accepted for Compose compatibility; has no effect")
+        .suggest_first(0)
 }
 
-/// Creates an option of Docker Compose that does not change the outcome of its command.
-pub const fn ignored_flag(names: &'static [&'static str]) -> VaggaCliOptionSpec {
-    flag(names, "Accepted for Compose compatibility; has no effect").suggest_first(0)
+pub const BUILD: CliOption =
+    flag(&["--build"]).help("Rebuild images even if only mounted files or log files have changed");
+pub const WAIT: CliOption =
+    flag(&["--wait"]).help("Like --detach, but wait until the services are ready or healthy");
+pub const WAIT_TIMEOUT: CliOption = option(&["--wait-timeout"], "SECONDS")
+    .help("With --wait, fail if the services are not ready after this time");
+pub const REMOVE_ORPHANS: CliOption = flag(&["--remove-orphans"])
+    .help("Remove the services that have left the configuration, and exited one-off commands");
+pub const PULL: CliOption = option(&["--pull"], "POLICY")
+    .help("When to download registry images: `always`, `missing` (the default) or `never`");
+pub const FILE: CliOption = option(&["-f", "--file"], "FILE").suggest_first(0);
+pub const PROJECT_DIRECTORY: CliOption = option(&["--project-directory"], "DIR").suggest_first(0);
+pub const ON: CliOption = option(&["--on"], "APP")
+    .help("Act on this deployed application instead of your workstation; may also follow a built-in command")
+    .once()
+    .suggest_first(0);
+pub const ENV: CliOption = option(&["-E", "--env", "--environ"], "NAME=VALUE");
+pub const SERVICES_TO_START: PositionalArg =
+    positional("service").help("Services to start with their dependencies (default: all)");
+
+options! {
+    #[derive(Copy)]
+    pub enum BuildMode {
+        /// Build images locally instead of downloading them from image-cache-url
+        NoImageDownload = flag(&["--no-image-download"]).tags(&[LOCAL_RUN_ONLY]),
+        /// Do not build; exit with code 29 if a container is outdated or missing
+        NoBuild = flag(&["--no-build"]).tags(&[LOCAL_RUN_ONLY]),
+        /// Use the latest build of each container even if it is outdated; implies --no-build
+        NoVersionCheck = flag(&["--no-version-check"]).tags(&[LOCAL_RUN_ONLY]),
+    }
 }
 
-pub const NO_IMAGE_DOWNLOAD: VaggaCliOptionSpec = flag(
-    &["--no-image-download"],
-    "Build images locally instead of downloading them from image-cache-url",
-);
-pub const NO_BUILD: VaggaCliOptionSpec = flag(
-    &["--no-build"],
-    "Do not build; exit with code 29 if a container is outdated or missing",
-);
-pub const NO_VERSION_CHECK: VaggaCliOptionSpec = flag(
-    &["--no-version-check"],
-    "Use the latest build of each container even if it is outdated; implies --no-build",
-);
-/// The `--only` option of service groups.
-pub const ONLY: VaggaCliOptionSpec =
-    flag(&["--only"], "Run only the services with these names or tags").takes_many("PROCESS_NAME");
-/// The `--exclude` option of service groups.
-pub const EXCLUDE: VaggaCliOptionSpec =
-    flag(&["--exclude"], "Skip the services with these names or tags").takes_many("PROCESS_NAME");
+impl From<BuildMode> for ContainerRebuildPolicy {
+    fn from(mode: BuildMode) -> ContainerRebuildPolicy {
+        match mode {
+            BuildMode::NoImageDownload => ContainerRebuildPolicy::NoImageDownload,
+            BuildMode::NoBuild => ContainerRebuildPolicy::NoBuild,
+            BuildMode::NoVersionCheck => ContainerRebuildPolicy::NoVersionCheck,
+        }
+    }
+}
 
-/// The command-line options of a service group (`!Supervise` command) that does not define its own in the
-/// `options` key.
-pub const SUPERVISE: &[VaggaCliOptionSpec] = &[ONLY, EXCLUDE, NO_IMAGE_DOWNLOAD, NO_BUILD, NO_VERSION_CHECK];
+options! {
+    pub struct StopTimeout {
+        /// Kill a service that has not stopped after this time, instead of its own stop timeout
+        duration: Option<Duration> = option(&["-t", "--timeout"], "SECONDS")
+            => |text| seconds("-t, --timeout", text),
+    }
 
-pub const DETACH: VaggaCliOptionSpec = flag(
-    &["-d", "--detach"],
-    "Start the services of a keep-running group in the background",
-);
-pub const WAIT: VaggaCliOptionSpec = flag(
-    &["--wait"],
-    "Like --detach, but wait until the services are ready or healthy",
-);
-pub const BUILD: VaggaCliOptionSpec = flag(
-    &["--build"],
-    "Rebuild images even if only mounted files or log files have changed",
-);
-pub const FORCE_RECREATE: VaggaCliOptionSpec = flag(
-    &["--force-recreate"],
-    "Recreate the services even if they have not changed",
-);
-pub const NO_RECREATE: VaggaCliOptionSpec = flag(
-    &["--no-recreate"],
-    "Do not apply changes to the services that have been started before",
-);
-pub const ATTACH: VaggaCliOptionSpec = flag(
-    &["--attach"],
-    "Print only the output of this service; may be repeated",
-)
-.takes("SERVICE");
-pub const NO_ATTACH: VaggaCliOptionSpec = flag(
-    &["--no-attach"],
-    "Do not print the output of this service; may be repeated",
-)
-.takes("SERVICE");
-pub const NO_DEPS: VaggaCliOptionSpec = flag(
-    &["--no-deps"],
-    "Do not start or wait for the dependencies of the named services",
-);
-pub const REMOVE_ORPHANS: VaggaCliOptionSpec = flag(
-    &["--remove-orphans"],
-    "Remove the services that have left the configuration, and exited one-off commands",
-);
-pub const RENEW_ANON_VOLUMES: VaggaCliOptionSpec = flag(
-    &["-V", "--renew-anon-volumes"],
-    "Recreate the services, and delete the data in their anonymous volumes",
-);
-pub const ABORT_ON_EXIT: VaggaCliOptionSpec = flag(
-    &["--abort-on-container-exit"],
-    "Stop the services when one of them exits, and return its exit code",
-);
-pub const ABORT_ON_FAILURE: VaggaCliOptionSpec = flag(
-    &["--abort-on-container-failure"],
-    "Stop the services when one of them fails, and return its exit code",
-);
-pub const PULL: VaggaCliOptionSpec = flag(
-    &["--pull"],
-    "When to download registry images: `always`, `missing` (the default) or `never`",
-)
-.takes("POLICY");
-pub const TIMEOUT: VaggaCliOptionSpec = flag(
-    &["-t", "--timeout"],
-    "Kill a service that has not stopped after this time, instead of its own stop timeout",
-)
-.takes("SECONDS");
-pub const WAIT_TIMEOUT: VaggaCliOptionSpec = flag(
-    &["--wait-timeout"],
-    "With --wait, fail if the services are not ready after this time",
-)
-.takes("SECONDS");
-pub const MENU: VaggaCliOptionSpec = ignored_flag(&["--menu"]).takes("false");
-pub const EXIT_CODE_FROM: VaggaCliOptionSpec = flag(
-    &["--exit-code-from"],
-    "Stop the services when one exits that no other awaits; return the code of this one",
-)
-.takes("SERVICE")
-.once();
-pub const WATCH: VaggaCliOptionSpec = flag(
-    &["-w", "--watch"],
-    "Apply the services' watch rules when project files change",
-);
+    /// The options of a service group (`!Supervise` command) that does not define its own in the `options` key.
+    pub struct GroupOptions {
+        /// Run only the services with these names or tags
+        only: Vec<String> = option(&["--only"], "PROCESS_NAME").many(),
+        /// Skip the services with these names or tags
+        exclude: Vec<String> = option(&["--exclude"], "PROCESS_NAME").many(),
+        build_mode: Option<BuildMode>,
+    }
 
-/// Replaces `SUPERVISE` for a group with `mode: keep-running`.
-pub const KEEP_RUNNING: &[VaggaCliOptionSpec] = &[
-    DETACH,
-    WAIT,
-    BUILD,
-    FORCE_RECREATE,
-    NO_RECREATE,
-    NO_DEPS,
-    REMOVE_ORPHANS,
-    RENEW_ANON_VOLUMES,
-    ABORT_ON_EXIT,
-    EXIT_CODE_FROM,
-    WATCH,
-    ATTACH,
-    NO_ATTACH,
-    ABORT_ON_FAILURE,
-    PULL,
-    TIMEOUT,
-    WAIT_TIMEOUT,
-    MENU,
-    ignored_flag(&["--attach-dependencies"]),
-    ignored_flag(&["--no-color", "--no-log-prefix", "--timestamps"]),
-    ignored_flag(&["--quiet-pull", "--quiet-build"]),
-    ONLY,
-    EXCLUDE,
-    NO_IMAGE_DOWNLOAD,
-    NO_BUILD,
-    NO_VERSION_CHECK,
-];
+    /// The options of a group with `mode: keep-running`.
+    pub struct KeepRunningOptions {
+        /// Start the services of a keep-running group in the background
+        detach: bool = flag(&["-d", "--detach"]),
+        wait: bool = WAIT,
+        build: bool = BUILD,
+        /// Recreate the services even if they have not changed
+        force_recreate: bool = flag(&["--force-recreate"]),
+        /// Do not apply changes to the services that have been started before
+        no_recreate: bool = flag(&["--no-recreate"]),
+        /// Do not start or wait for the dependencies of the named services
+        no_deps: bool = flag(&["--no-deps"]),
+        remove_orphans: bool = REMOVE_ORPHANS,
+        /// Recreate the services, and delete the data in their anonymous volumes
+        renew_anonymous_volumes: bool = flag(&["-V", "--renew-anon-volumes"]),
+        /// Stop the services when one of them exits, and return its exit code
+        abort_on_exit: bool = flag(&["--abort-on-container-exit"]),
+        /// Stop the services when one exits that no other awaits; return the code of this one
+        exit_code_from: Option<String> = option(&["--exit-code-from"], "SERVICE").once(),
+        /// Apply the services' watch rules when project files change
+        watch: bool = flag(&["-w", "--watch"]),
+        /// Print only the output of this service; may be repeated
+        attach: Vec<String> = option(&["--attach"], "SERVICE"),
+        /// Do not print the output of this service; may be repeated
+        no_attach: Vec<String> = option(&["--no-attach"], "SERVICE"),
+        /// Stop the services when one of them fails, and return its exit code
+        abort_on_failure: bool = flag(&["--abort-on-container-failure"]),
+        pull: Option<ImagePullPolicy> = PULL => pull_policy,
+        stop_timeout: StopTimeout,
+        wait_timeout: Option<Duration> = WAIT_TIMEOUT => wait_timeout,
+        _menu: Option<()> = ignored(option(&["--menu"], "false")) => no_menu,
+        _attach_dependencies: bool = ignored(flag(&["--attach-dependencies"])),
+        _log_format: bool = ignored(flag(&["--no-color", "--no-log-prefix", "--timestamps"])),
+        _quiet: bool = ignored(flag(&["--quiet-pull", "--quiet-build"])),
+        group: GroupOptions,
+        services: Vec<String> = SERVICES_TO_START.complete(RUNNING),
+    }
 
-pub const VERSION: VaggaCliOptionSpec = flag(&["-V", "--version"], "Show the version and exit");
-pub const ENV: VaggaCliOptionSpec = flag(
-    &["-E", "--env", "--environ"],
-    "Set an environment variable for the command; NAME without a value cancels -e NAME and VAGGAENV_NAME",
-)
-.takes("NAME=VALUE");
-pub const USE_ENV: VaggaCliOptionSpec = flag(
-    &["-e", "--use-env"],
-    "Pass an environment variable from your shell to the command",
-)
-.takes("VAR");
-pub const ENV_FILE: VaggaCliOptionSpec = flag(
-    &["--env-file"],
-    "Read the variables of the Compose file from this project file instead of .env; may be repeated",
-)
-.takes("FILE")
-.suggest_first(0);
-pub const FILE: VaggaCliOptionSpec = flag(
-    &["-f", "--file"],
-    "Use this Compose file instead of compose.yaml; may be repeated",
-)
-.takes("FILE")
-.suggest_first(0);
-pub const PROJECT_NAME: VaggaCliOptionSpec = flag(
-    &["-p", "--project-name"],
-    "Use the separate services and volumes of this Compose project name",
-)
-.takes("NAME")
-.suggest_first(0);
-pub const OLD_VOLUMES: VaggaCliOptionSpec = flag(
-    &["--old-volumes"],
-    "Decide whether this project gets the volumes without a project name: `use` or `ignore`",
-)
-.takes("CHOICE")
-.suggest_first(0);
-pub const PROJECT_DIRECTORY: VaggaCliOptionSpec = flag(
-    &["--project-directory"],
-    "Look for the Compose file, its relative paths and .env in this directory",
-)
-.takes("DIR")
-.suggest_first(0);
-pub const PROFILE: VaggaCliOptionSpec = flag(
-    &["--profile"],
-    "Enable the services of this Compose profile; may be repeated",
-)
-.takes("NAME")
-.suggest_first(0);
-const IGNORED_SETTINGS: VaggaCliOptionSpec = flag(
-    &["--ansi", "--progress", "--parallel"],
-    "Accepted for Compose compatibility, without effect",
-)
-.takes("VALUE")
-.suggest_first(0);
-const IGNORED_FLAGS: VaggaCliOptionSpec = flag(
-    &["--no-ansi", "--compatibility"],
-    "Accepted for Compose compatibility, without effect",
-)
-.suggest_first(0);
-pub const IGNORE_OWNER_CHECK: VaggaCliOptionSpec = flag(
-    &["--ignore-owner-check"],
-    "Allow a project directory that belongs to another user",
-);
-pub const ISOLATE_NETWORK: VaggaCliOptionSpec = flag(
-    &["--no-net", "--no-network", "--isolate-network"],
-    "Run the command without network access, except for loopback",
-);
-pub const NO_PREREQUISITES: VaggaCliOptionSpec = flag(
-    &["--no-prerequisites"],
-    "Run only the named commands, not their prerequisites",
-)
-.suggest_first(0);
-pub const CONTAINERS_ONLY: VaggaCliOptionSpec = flag(
-    &["--containers-only"],
-    "Build the containers that the commands need, without running the commands",
-)
-.suggest_first(0);
-pub const VERBOSE: VaggaCliOptionSpec = flag(
-    &["-v", "--verbose"],
-    "Show the full output of build steps, even if they succeed",
-)
-.suggest_first(0);
-pub const RUN_MULTI: VaggaCliOptionSpec = flag(
-    &["-m", "--run-multi"],
-    "Run several commands in sequence, without arguments",
-)
-.takes_many("CMD")
-.suggest_first(0);
-pub const ON: VaggaCliOptionSpec = flag(
-    &["--on"],
-    "Act on this deployed application instead of your workstation; may also follow a built-in command",
-)
-.takes("APP")
-.once()
-.suggest_first(0);
+    /// The options that precede the command name, and the rest of the command line.
+    pub struct GlobalOptions {
+        /// Show the version and exit
+        version: bool = flag(&["-V", "--version"]),
+        application: Option<String> = ON,
+        /// Use this Compose file instead of compose.yaml; may be repeated
+        compose_files: Vec<String> = FILE => |text| Ok::<_, String>(short_option_value(text).into()),
+        /// Set an environment variable for the command; NAME without a value cancels -e NAME and VAGGAENV_NAME
+        environ: Vec<String> = ENV,
+        /// Pass an environment variable from your shell to the command
+        use_env: Vec<String> = option(&["-e", "--use-env"], "VAR").tags(&[LOCAL_ONLY]),
+        /// Allow a project directory that belongs to another user
+        ignore_owner_check: bool = flag(&["--ignore-owner-check"]),
+        build_mode: Option<BuildMode>,
+        /// Run the command without network access, except for loopback
+        isolate_network: bool = flag(&["--no-net", "--no-network", "--isolate-network"]).tags(&[LOCAL_ONLY]),
+        /// Run only the named commands, not their prerequisites
+        no_prerequisites: bool = flag(&["--no-prerequisites"]).suggest_first(0),
+        /// Build the containers that the commands need, without running the commands
+        containers_only: bool = flag(&["--containers-only"]).suggest_first(0).tags(&[LOCAL_ONLY]),
+        /// Show the full output of build steps, even if they succeed
+        verbose: bool = flag(&["-v", "--verbose"]).suggest_first(0),
+        /// Run several commands in sequence, without arguments
+        run_multi: Vec<String> = option(&["-m", "--run-multi"], "CMD").many().suggest_first(0)
+            .tags(&[LOCAL_ONLY]),
+        /// Read the variables of the Compose file from this project file instead of .env; may be repeated
+        env_files: Vec<String> = option(&["--env-file"], "FILE").suggest_first(0).tags(&[LOCAL_ONLY]),
+        /// Use the separate services and volumes of this Compose project name
+        project_name: Option<String> = option(&["-p", "--project-name"], "NAME").suggest_first(0),
+        /// Look for the Compose file, its relative paths and .env in this directory
+        project_dir: Option<String> = PROJECT_DIRECTORY,
+        /// Enable the services of this Compose profile; may be repeated
+        profiles: Vec<String> = option(&["--profile"], "NAME").suggest_first(0),
+        /// Decide whether this project gets the volumes without a project name: `use` or `ignore`
+        old_volumes: Option<String> = option(&["--old-volumes"], "CHOICE").suggest_first(0),
+        /// Accepted for Compose compatibility, without effect
+        _settings: Option<String> = option(&["--ansi", "--progress", "--parallel"], "VALUE").suggest_first(0),
+        /// Accepted for Compose compatibility, without effect
+        _flags: bool = flag(&["--no-ansi", "--compatibility"]).suggest_first(0),
+        given: GivenOptions,
+        /// A project command or a built-in command (default: list the project's commands)
+        command: Option<String> = positional("command").complete(COMMANDS),
+        /// Arguments for the command
+        args: Vec<String> = positional("args"),
+    }
+}
 
-/// The global options, which precede the command name.
-pub const GLOBAL: &[VaggaCliOptionSpec] = &[
-    VERSION,
-    ON,
-    FILE,
-    ENV,
-    USE_ENV,
-    IGNORE_OWNER_CHECK,
-    NO_IMAGE_DOWNLOAD,
-    NO_BUILD,
-    NO_VERSION_CHECK,
-    ISOLATE_NETWORK,
-    NO_PREREQUISITES,
-    CONTAINERS_ONLY,
-    VERBOSE,
-    RUN_MULTI,
-    ENV_FILE,
-    PROJECT_NAME,
-    PROJECT_DIRECTORY,
-    PROFILE,
-    OLD_VOLUMES,
-    IGNORED_SETTINGS,
-    IGNORED_FLAGS,
-];
+/// Removes the equals sign that Compose allows after a short option, as in `-t=0`.
+fn short_option_value(text: &str) -> &str {
+    text.strip_prefix('=').unwrap_or(text)
+}
 
-/// The positional arguments that follow the global options.
-pub const GLOBAL_POSITIONALS: &[PositionalArg] = &[
-    PositionalArg {
-        name: "command",
-        arity: PositionalArgArity::Optional,
-        help: "A project command or a built-in command (default: list the project's commands)",
-        completion: COMMANDS,
-    },
-    PositionalArg {
-        name: "args",
-        arity: PositionalArgArity::Rest,
-        help: "Arguments for the command",
-        completion: ShellCompletionKind::Nothing,
-    },
-];
+fn seconds(names: &str, text: &str) -> Result<Duration, String> {
+    match short_option_value(text).parse::<u32>() {
+        Ok(seconds) => Ok(Duration::from_secs(seconds.into())),
+        Err(_) => Err(format!("{names} must be a whole number of seconds")),
+    }
+}
+
+pub fn wait_timeout(text: &str) -> Result<Duration, String> {
+    seconds(WAIT_TIMEOUT.long_name(), text)
+}
+
+pub fn pull_policy(text: &str) -> Result<ImagePullPolicy, String> {
+    match text {
+        "missing" | "policy" => Ok(ImagePullPolicy::Missing),
+        "always" => Ok(ImagePullPolicy::Always),
+        "never" => Ok(ImagePullPolicy::Never),
+        _ => Err(format!("--pull must be always, missing or never, not {text:?}")),
+    }
+}
+
+fn no_menu(text: &str) -> Result<(), &'static str> {
+    match text {
+        "false" => Ok(()),
+        _ => Err("vagga has no menu; write --menu=false"),
+    }
+}
+
+pub const GLOBAL_GRAMMAR: CommandLineGrammar<'static> = CommandLineGrammar {
+    has_subcommands: true,
+    ..CommandLineGrammar::of::<GlobalOptions>("vagga")
+};
 
 /// The description of vagga from which the help and the man page are generated.
-pub const TOOL: CliProgramSpec<VaggaCliOptionId> = CliProgramSpec {
-    flags: GLOBAL.split_at(1).1,
-    positionals: GLOBAL_POSITIONALS,
+pub const TOOL: CliProgramSpec = CliProgramSpec {
+    // The manual lists `--version` last.
+    flags: GlobalOptions::FLAGS.split_at(1).1,
     commands: &BUILT_IN,
-    version_names: VERSION.names,
+    version_names: GlobalOptions::FLAGS[0].names,
     manual: MANUAL,
-    ..CliProgramSpec::new(
+    ..CliProgramSpec::of::<GlobalOptions>(
         "vagga",
         "runs a project's commands in rootless containers, which it builds on demand",
     )
 };
 
-const BUILT_IN: [CliSubcommandSpec<VaggaCliOptionId>; ALL.len()] = {
-    let mut all = [ALL[0].command(); ALL.len()];
+const BUILT_IN: [CliSubcommandSpec; ALL.len()] = {
+    let mut all = [ALL[0].spec(); ALL.len()];
     let mut n = 0;
     while n < all.len() {
-        all[n] = ALL[n].command();
+        all[n] = ALL[n].spec();
         n += 1;
     }
     all
@@ -327,6 +242,8 @@ const BUILT_IN: [CliSubcommandSpec<VaggaCliOptionId>; ALL.len()] = {
 
 #[cfg(test)]
 mod tests {
+    use common::cli::PositionalArgArity;
+
     use super::*;
 
     #[test]
@@ -337,7 +254,7 @@ mod tests {
         names.dedup();
         assert_eq!(names.len(), ALL.len());
         let lists = ALL.iter().map(|b| b.flags);
-        for flags in lists.chain([GLOBAL, SUPERVISE]) {
+        for flags in lists.chain([GlobalOptions::FLAGS, KeepRunningOptions::FLAGS]) {
             let all: Vec<&str> = flags.iter().flat_map(|f| f.names).copied().collect();
             for name in &all {
                 let long = name.starts_with("--") && name.len() > 3;

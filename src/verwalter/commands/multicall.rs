@@ -3,10 +3,10 @@
 use std::ffi::OsString;
 use std::path::Path;
 
+use common::cli::ShellCompletionKind::Words;
 use common::cli::subcommand::{MulticallSubcommand, requests_documentation, run_as};
 use common::cli::{
-    CliOption, CliProgramSpec, OptionValueKind, PositionalArg, PositionalArgArity, ShellCompletionKind,
-    manual, output,
+    CliOption, CliOptions, CliProgramSpec, OptionValueKind, manual, options, output, positional,
 };
 use nix::unistd::{AccessFlags, access, geteuid};
 use verwalter_node::{daemon, render, scheduler};
@@ -23,151 +23,151 @@ const SUBCOMMANDS: &[MulticallSubcommand] = &[
     MulticallSubcommand {
         name: "setup",
         about: "Turn servers into a cluster over SSH, or add and upgrade nodes",
-        tool: || provision::setup::TOOL.untyped(),
+        tool: &provision::setup::TOOL,
         main: provision::setup::main,
     },
     MulticallSubcommand {
         name: "new",
         about: "Create an application",
-        tool: || workstation::new::TOOL.untyped(),
+        tool: &workstation::new::TOOL,
         main: workstation::new::main,
     },
     MulticallSubcommand {
         name: "alerts",
         about: "List, silence or test alerts",
-        tool: || workstation::node_programs::ALERTS.untyped(),
+        tool: &workstation::node_programs::ALERTS,
         main: workstation::node_programs::alerts,
     },
     MulticallSubcommand {
         name: "read-token",
         about: "Print the token with which Prometheus reads the metrics",
-        tool: || workstation::node_programs::READ_TOKEN.untyped(),
+        tool: &workstation::node_programs::READ_TOKEN,
         main: workstation::node_programs::read_token,
     },
     MulticallSubcommand {
         name: "console",
         about: "Open the web UI",
-        tool: || workstation::console::TOOL.untyped(),
+        tool: &workstation::console::TOOL,
         main: workstation::console::main,
     },
     MulticallSubcommand {
         name: "port-forward",
         about: "Connect a local port to a service, such as the database",
-        tool: || workstation::port_forward::TOOL.untyped(),
+        tool: &workstation::port_forward::TOOL,
         main: workstation::port_forward::main,
     },
     MulticallSubcommand {
         name: "maintenance",
         about: "Switch an application's maintenance page on or off",
-        tool: || workstation::maintenance::TOOL.untyped(),
+        tool: &workstation::maintenance::TOOL,
         main: workstation::maintenance::main,
     },
     MulticallSubcommand {
         name: "move",
         about: "Move an application's volumes to another node",
-        tool: || workstation::data::MOVE.untyped(),
+        tool: &workstation::data::MOVE,
         main: workstation::data::move_main,
     },
     MulticallSubcommand {
         name: "recover",
         about: "Restore an application's backup after its data node is lost",
-        tool: || workstation::data::RECOVER.untyped(),
+        tool: &workstation::data::RECOVER,
         main: workstation::data::recover_main,
     },
     MulticallSubcommand {
         name: "apps",
         about: "List or remove applications",
-        tool: || workstation::apps::TOOL.untyped(),
+        tool: &workstation::apps::TOOL,
         main: workstation::apps::main,
     },
     MulticallSubcommand {
         name: "domains",
         about: "List, add or remove domains",
-        tool: || workstation::domains::TOOL.untyped(),
+        tool: &workstation::domains::TOOL,
         main: workstation::domains::main,
     },
     MulticallSubcommand {
         name: "keys",
         about: "List, add or revoke the keys of colleagues and CI",
-        tool: || workstation::keys::TOOL.untyped(),
+        tool: &workstation::keys::TOOL,
         main: workstation::keys::main,
     },
     MulticallSubcommand {
         name: "ci",
         about: "Create a deploy key and a GitHub Actions workflow that deploys each push",
-        tool: || workstation::ci::TOOL.untyped(),
+        tool: &workstation::ci::TOOL,
         main: workstation::ci::main,
     },
     MulticallSubcommand {
         name: "apply",
         about: "Deploy your edits of the cluster directory",
-        tool: || workstation::apply::TOOL.untyped(),
+        tool: &workstation::apply::TOOL,
         main: workstation::apply::main,
     },
     MulticallSubcommand {
         name: "clusters",
         about: "List the clusters of this workstation, or choose the default",
-        tool: || workstation::clusters::TOOL.untyped(),
+        tool: &workstation::clusters::TOOL,
         main: workstation::clusters::main,
     },
     MulticallSubcommand {
         name: "nodes add",
         about: "Add servers to the cluster",
-        tool: || workstation::add_node::TOOL.untyped(),
+        tool: &workstation::add_node::TOOL,
         main: workstation::add_node::main,
     },
     MulticallSubcommand {
         name: "app",
         about: "Show, restart or roll back an application, read its logs, or run a command in it",
-        tool: || app::TOOL.untyped(),
+        tool: &app::TOOL,
         main: app::main,
     },
     MulticallSubcommand {
         name: "prepare",
         about: "Prepare this node for applications, as setup does over SSH",
-        tool: || on_node::prepare::TOOL.untyped(),
+        tool: &on_node::prepare::TOOL,
         main: on_node::prepare::main,
     },
     MulticallSubcommand {
         name: "nodes remove",
         about: "Drain a node, stop it, and revoke its access",
-        tool: || provision::remove_node::TOOL.untyped(),
+        tool: &provision::remove_node::TOOL,
         main: provision::remove_node::main,
     },
     MulticallSubcommand {
         name: "nodes exclude",
         about: "Restore the quorum without nodes that are off",
-        tool: || provision::quorum::TOOL.untyped(),
+        tool: &provision::quorum::TOOL,
         main: provision::quorum::main,
     },
     MulticallSubcommand {
         name: "mesh",
         about: "Test the WireGuard tunnels of this node",
-        tool: || on_node::mesh_command::TOOL.untyped(),
+        tool: &on_node::mesh_command::TOOL,
         main: on_node::mesh_command::main,
     },
     MulticallSubcommand {
         name: "cluster-backup",
         about: "Save the configuration, keys and releases off-site now",
-        tool: || on_node::cluster_backup::TOOL.untyped(),
+        tool: &on_node::cluster_backup::TOOL,
         main: on_node::cluster_backup::main,
     },
     MulticallSubcommand {
         name: "plan",
         about: "Show what a scheduler would change, without applying it",
-        tool: || plan::flags::TOOL.untyped(),
+        tool: &plan::flags::TOOL,
         main: plan::main,
     },
     MulticallSubcommand {
         name: "simulate",
         about: "Run a scheduler against a simulated cluster",
-        tool: || simulate::flags::TOOL.untyped(),
+        tool: &simulate::flags::TOOL,
         main: simulate::main,
     },
     MulticallSubcommand {
         name: "render",
         about: "Render a role again on a node (render ROLE), or render templates locally from JSON variables",
-        tool: || render::flags::TOOL.untyped(),
+        tool: &render::flags::TOOL,
         main: crate::render::main,
     },
 ];
@@ -254,7 +254,7 @@ fn dispatch(mut args: Vec<OsString>) -> i32 {
     }
     let is_unknown_command = args.first().is_some_and(|first| !is_option(first));
     if is_unknown_command || requests_documentation(&args) {
-        return overview.parse_args(args).err().unwrap_or_default();
+        return overview.check(args).err().unwrap_or_default();
     }
     daemon::main()
 }
@@ -266,34 +266,27 @@ fn can_run_daemon() -> bool {
     access("/var/lib/verwalter", AccessFlags::W_OK).is_ok() || geteuid().is_root() && is_configured()
 }
 
-/// The arguments of `verwalter nodes`, whose verbs are separate subcommands.
-const NODES_ARGUMENTS: &[PositionalArg] = &[
-    PositionalArg {
-        name: "command",
-        arity: PositionalArgArity::Optional,
-        help: "One of add, remove, exclude",
-        completion: ShellCompletionKind::Words(&["add", "remove", "exclude"]),
-    },
-    PositionalArg {
-        name: "NODE",
-        arity: PositionalArgArity::Rest,
-        help: "Nodes to remove or exclude, or servers to add",
-        completion: completion::NODES,
-    },
-];
+options! {
+    /// The arguments of `verwalter nodes`, whose verbs are separate subcommands.
+    struct NodesArguments {
+        /// One of add, remove, exclude
+        _verb: Option<String> = positional("command").complete(Words(&["add", "remove", "exclude"])),
+        /// Nodes to remove or exclude, or servers to add
+        _nodes: Vec<String> = positional("NODE").complete(completion::NODES),
+    }
+}
 
 /// Returns a command line definition that combines the daemon's options with all subcommands.
 fn overview() -> CliProgramSpec {
-    let ctl = ctl::flags::TOOL.untyped();
-    let daemon = daemon::flags::TOOL.untyped();
+    let ctl = ctl::flags::TOOL;
+    let daemon = daemon::flags::TOOL;
     let mut commands = ctl.commands.to_vec();
     if let Some(nodes) = commands.iter_mut().find(|command| command.name == "nodes") {
-        nodes.positionals = NODES_ARGUMENTS;
+        nodes.positionals = NodesArguments::POSITIONALS;
     }
     let overview = CliProgramSpec {
         about: "schedules and deploys services on a cluster. On a node and without a command, it runs the daemon",
         commands: commands.leak(),
-        value_completions: [daemon.value_completions, ctl.value_completions].concat().leak(),
         ..daemon
     };
     // Shell completion needs names that are single words.
@@ -306,7 +299,7 @@ fn overview() -> CliProgramSpec {
 /// Returns verwalter(8). Most subcommands have no man page of their own, so this one describes them in full.
 fn man_page() -> String {
     let mut tool = overview();
-    tool.commands = ctl::flags::TOOL.untyped().commands;
+    tool.commands = ctl::flags::TOOL.commands;
     tool.manual.description = [tool.manual.description, &[include_str!("manual.txt")]]
         .concat()
         .leak();
@@ -360,10 +353,10 @@ fn run_command(overview: &CliProgramSpec, args: &[OsString]) -> i32 {
         // prints its own help afterwards.
         let ctl = CliProgramSpec {
             name: NAME,
-            manual: CliProgramSpec::<&str>::new("", "").manual,
+            manual: CliProgramSpec::of::<()>("", "").manual,
             ..ctl::flags::TOOL
         };
-        let _ = ctl.parse_args(vec![name.clone(), "--help".into()]);
+        let _ = ctl.check(vec![name.clone(), "--help".into()]);
         let _ = output::print("\n");
     }
     let find = |name: &str| SUBCOMMANDS.iter().find(|subcommand| subcommand.name == name);
@@ -379,7 +372,8 @@ fn run_command(overview: &CliProgramSpec, args: &[OsString]) -> i32 {
     let Some(subcommand) = find(&name) else {
         return run_ctl();
     };
-    let has_default_verb = (subcommand.tool)()
+    let has_default_verb = subcommand
+        .tool
         .commands
         .iter()
         .any(|command| command.name == DEFAULT_VERB);
@@ -405,7 +399,7 @@ fn is_option(word: &OsString) -> bool {
     word.as_encoded_bytes().starts_with(b"-")
 }
 
-fn is_flag<K>(flag: &CliOption<K>, word: &OsString) -> bool {
+fn is_flag(flag: &CliOption, word: &OsString) -> bool {
     flag.names.iter().any(|name| word == name)
 }
 

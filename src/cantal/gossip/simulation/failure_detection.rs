@@ -61,7 +61,7 @@ fn node_is_found_at_its_new_address() {
     let now = cluster.now(0);
     let view = cluster.nodes[0].peer_views(now);
     assert_eq!((view[2].hostname, view[2].primary_addr), ("n3", Some(address(9))));
-    assert_eq!(view[2].addresses, [address(9)]);
+    assert_eq!(*view[2].addresses, [address(9)]);
 }
 
 #[test]

@@ -9,7 +9,7 @@
 use std::cmp::Reverse;
 use std::collections::VecDeque;
 
-use serde_derive::Serialize;
+use serde_derive::{Deserialize, Serialize};
 
 use super::snapshot::ProcessSnapshot;
 
@@ -19,11 +19,12 @@ const MAX_RECENT_NAMES: usize = 16;
 const MAX_REPORTED_NAMES: usize = 3;
 
 /// CPU usage of the processes that exited between the last two scans.
-#[derive(Debug, PartialEq, Eq, Serialize)]
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExitedProcessCpuUsage<'a> {
     /// CPU usage in percent of one CPU.
     pub percent: u64,
     /// Names of recently exited processes, most frequent first.
+    #[serde(borrow)]
     pub names: Vec<&'a str>,
 }
 

@@ -1,9 +1,9 @@
 //! The representation of a process in the HTTP API.
 
-use serde_derive::Serialize;
+use serde_derive::{Deserialize, Serialize};
 
 /// One process as listed in `/v2/processes`. Sizes are in bytes and CPU times in clock ticks.
-#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct ProcessSnapshot {
     pub pid: u32,
     pub ppid: u32,

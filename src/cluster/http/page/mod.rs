@@ -132,7 +132,9 @@ pub fn parse_path_prefix(text: &str) -> Result<String, String> {
     };
     match path.strip_prefix('/') {
         Some(parts) if parts.split('/').all(is_valid_segment) => Ok(path.into()),
-        _ => Err(format!("{text}: expected a URL path, such as /cantal")),
+        _ => Err(format!(
+            "--proxy-path {text}: expected a URL path, such as /cantal"
+        )),
     }
 }
 

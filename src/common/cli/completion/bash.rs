@@ -6,7 +6,7 @@ use super::super::{CliOption, CliProgramSpec, PositionalArg, PositionalArgArity,
 use crate::escape::shell_quote;
 
 /// Returns a script that defines and registers a completion function `_NAME`.
-pub fn script<K: Copy + PartialEq>(tool: &CliProgramSpec<K>) -> String {
+pub fn script(tool: &CliProgramSpec) -> String {
     let name = tool.name;
     let mut text = format!("# Completion of {name} for bash.\n_{name}() {{\n");
     text.push_str(
@@ -24,22 +24,21 @@ pub fn script<K: Copy + PartialEq>(tool: &CliProgramSpec<K>) -> String {
     text
 }
 
-fn all_flags<K: Copy + PartialEq>(
-    tool: &CliProgramSpec<K>,
-) -> impl Iterator<Item = &'static CliOption<K>> + use<K> {
+/// Returns the options of the program and of its subcommands that take a value.
+fn value_flags(tool: &CliProgramSpec) -> impl Iterator<Item = &'static CliOption> {
     let command_flags = tool.commands.iter().flat_map(|c| c.flags);
-    tool.flags.iter().chain(command_flags)
+    tool.flags
+        .iter()
+        .chain(command_flags)
+        .filter(|flag| flag.placeholder().is_some())
 }
 
 /// Appends bash code to `text` that completes an option's value, for the case that the word before the cursor
 /// is an option.
-fn write_value_completion<K: Copy + PartialEq>(text: &mut String, tool: &CliProgramSpec<K>) {
+fn write_value_completion(text: &mut String, tool: &CliProgramSpec) {
     let mut seen: Vec<&str> = Vec::new();
     let mut arms = String::new();
-    for flag in all_flags(tool) {
-        let Some((_, completion)) = tool.value_completion(flag) else {
-            continue;
-        };
+    for flag in value_flags(tool) {
         let new: Vec<&str> = flag.names.iter().filter(|n| !seen.contains(n)).copied().collect();
         if new.is_empty() {
             continue;
@@ -49,7 +48,7 @@ fn write_value_completion<K: Copy + PartialEq>(text: &mut String, tool: &CliProg
             arms,
             "    {}) {}return ;;",
             new.join(" | "),
-            compreply_command(completion)
+            compreply_command(flag.completion)
         );
     }
     if !arms.is_empty() {
@@ -80,7 +79,7 @@ fn compreply_command(completion: ShellCompletionKind) -> String {
     format!("mapfile -t COMPREPLY < <({source}); ")
 }
 
-fn write_option_list<K: Copy + PartialEq>(text: &mut String, tool: &CliProgramSpec<K>) {
+fn write_option_list(text: &mut String, tool: &CliProgramSpec) {
     let top_level = names(tool.flags)
         .chain(["--help"])
         .chain(tool.version_names.iter().copied());
@@ -105,14 +104,13 @@ fn write_option_list<K: Copy + PartialEq>(text: &mut String, tool: &CliProgramSp
     text.push_str("    esac\n");
 }
 
-fn names<K>(flags: &'static [CliOption<K>]) -> impl Iterator<Item = &'static str> {
+fn names(flags: &'static [CliOption]) -> impl Iterator<Item = &'static str> {
     flags.iter().flat_map(|f| f.names.iter().copied())
 }
 
 /// Writes the code that counts the positional arguments and completes the argument at the cursor.
-fn write_positional_completion<K: Copy + PartialEq>(text: &mut String, tool: &CliProgramSpec<K>) {
-    let value_flags = all_flags(tool).filter(|f| tool.value_completion(f).is_some());
-    let mut value_flag_names: Vec<&str> = value_flags.flat_map(|f| f.names.iter().copied()).collect();
+fn write_positional_completion(text: &mut String, tool: &CliProgramSpec) {
+    let mut value_flag_names: Vec<&str> = value_flags(tool).flat_map(|f| f.names.iter().copied()).collect();
     value_flag_names.sort_unstable();
     value_flag_names.dedup();
     text.push_str("    for ((i = 1; i < COMP_CWORD; i++)); do\n        case ${COMP_WORDS[i]} in\n");
@@ -141,7 +139,7 @@ fn write_positional_completion<K: Copy + PartialEq>(text: &mut String, tool: &Cl
 }
 
 /// Writes the code that completes the positional arguments of a subcommand.
-fn write_subcommand_positionals<K: Copy + PartialEq>(text: &mut String, tool: &CliProgramSpec<K>) {
+fn write_subcommand_positionals(text: &mut String, tool: &CliProgramSpec) {
     let mut arms = String::new();
     for command in tool.commands {
         for (i, positional) in command.positionals.iter().enumerate() {

@@ -2,27 +2,15 @@
 
 use std::fmt::Write;
 
-use super::super::tool::{HELP_OPTION_HELP, VERSION_HELP};
+use super::super::tool::HELP;
 use super::super::{CliOption, CliProgramSpec, ShellCompletionKind};
 
 /// Returns a script with one `complete` command for each option, subcommand and argument.
-pub fn script<K: Copy + PartialEq>(tool: &CliProgramSpec<K>) -> String {
+pub fn script(tool: &CliProgramSpec) -> String {
     let mut text = format!("complete -c {} -f\n", tool.name);
-    for flag in tool.flags {
-        write_complete(&mut text, tool.name, &flag_arguments(tool, flag));
+    for flag in tool.flags.iter().chain(&[HELP, tool.version_option()]) {
+        write_complete(&mut text, tool.name, &flag_arguments(flag));
     }
-    let help = format!(
-        "{} -d {}",
-        name_arguments(&["-h", "--help"]),
-        quote(HELP_OPTION_HELP)
-    );
-    write_complete(&mut text, tool.name, &help);
-    let version = format!(
-        "{} -d {}",
-        name_arguments(tool.version_names),
-        quote(VERSION_HELP)
-    );
-    write_complete(&mut text, tool.name, &version);
     for positional in tool.positionals {
         if let Some(completion) = completion_arguments(positional.completion) {
             write_complete(
@@ -36,7 +24,7 @@ pub fn script<K: Copy + PartialEq>(tool: &CliProgramSpec<K>) -> String {
     text
 }
 
-fn write_subcommands<K: Copy + PartialEq>(text: &mut String, tool: &CliProgramSpec<K>) {
+fn write_subcommands(text: &mut String, tool: &CliProgramSpec) {
     for command in tool.commands {
         let (name, about) = (command.name, quote(command.about));
         write_complete(
@@ -46,7 +34,7 @@ fn write_subcommands<K: Copy + PartialEq>(text: &mut String, tool: &CliProgramSp
         );
         let seen = format!("-n '__fish_seen_subcommand_from {name}'");
         for flag in command.flags {
-            write_complete(text, tool.name, &format!("{seen} {}", flag_arguments(tool, flag)));
+            write_complete(text, tool.name, &format!("{seen} {}", flag_arguments(flag)));
         }
         for completion in command
             .positionals
@@ -62,11 +50,14 @@ fn write_complete(text: &mut String, name: &str, words: &str) {
     let _ = writeln!(text, "complete -c {name} {words}");
 }
 
-fn flag_arguments<K: Copy + PartialEq>(tool: &CliProgramSpec<K>, flag: &CliOption<K>) -> String {
-    let value = tool
-        .value_completion(flag)
-        .map(|(_, completion)| completion_arguments(completion).unwrap_or_default());
-    let value = value.map_or(String::new(), |completion| format!(" -r {completion}"));
+fn flag_arguments(flag: &CliOption) -> String {
+    let value = match flag.placeholder() {
+        Some(_) => format!(
+            " -r {}",
+            completion_arguments(flag.completion).unwrap_or_default()
+        ),
+        None => String::new(),
+    };
     format!("{}{value} -d {}", name_arguments(flag.names), quote(flag.help))
 }
 

@@ -5,30 +5,15 @@ mod bash;
 mod fish;
 mod zsh;
 
-use super::{CliOption, CliProgramSpec, OptionValueKind, ShellCompletionKind};
+use super::CliProgramSpec;
 
 /// Returns the completion script for `shell`, or `None` if the shell is not supported.
-pub fn script<K: Copy + PartialEq>(tool: &CliProgramSpec<K>, shell: &str) -> Option<String> {
+pub fn script(tool: &CliProgramSpec, shell: &str) -> Option<String> {
     match shell {
         "bash" => Some(bash::script(tool)),
         "zsh" => Some(zsh::script(tool)),
         "fish" => Some(fish::script(tool)),
         _ => None,
-    }
-}
-
-impl<K: Copy + PartialEq> CliProgramSpec<K> {
-    /// Returns the placeholder name and the completions for the value of `flag`, or `None` if it takes no
-    /// value.
-    fn value_completion(&self, flag: &CliOption<K>) -> Option<(&'static str, ShellCompletionKind)> {
-        let (OptionValueKind::One(name) | OptionValueKind::Many(name)) = flag.value else {
-            return None;
-        };
-        let entry = self
-            .value_completions
-            .iter()
-            .find(|(value_name, _)| *value_name == name);
-        Some((name, entry.map_or(flag.completion, |(_, completion)| *completion)))
     }
 }
 
@@ -38,10 +23,11 @@ mod tests {
 
     use super::super::samples::{SIMPLE_TOOL, TOOL_WITH_COMMANDS};
     use super::*;
+    use crate::cli::ShellCompletionKind;
     use crate::escape::shell_quote;
 
     /// Returns the completions that bash generates for the last of `words`.
-    fn bash_completions<K: Copy + PartialEq>(tool: &CliProgramSpec<K>, words: &[&str]) -> Vec<String> {
+    fn bash_completions(tool: &CliProgramSpec, words: &[&str]) -> Vec<String> {
         let script = bash::script(tool);
         let line: Vec<String> = words.iter().map(|w| shell_quote(w)).collect();
         let command = format!(

@@ -2,15 +2,15 @@
 
 use std::fmt::Write;
 
-use super::super::tool::{HELP_OPTION_HELP, VERSION_HELP};
+use super::super::tool::HELP;
 use super::super::{CliOption, CliProgramSpec, PositionalArg, PositionalArgArity, ShellCompletionKind};
 use crate::escape::shell_quote;
 
 /// Returns the contents of the `#compdef` file for `tool`.
-pub fn script<K: Copy + PartialEq>(tool: &CliProgramSpec<K>) -> String {
+pub fn script(tool: &CliProgramSpec) -> String {
     let mut text = format!("#compdef {}\n", tool.name);
-    let mut specs = specifications(tool, tool.flags, tool.positionals);
-    specs.push(option_spec(tool.version_names, VERSION_HELP, "", false));
+    let mut specs = specifications(tool.flags, tool.positionals);
+    specs.push(option_spec(&tool.version_option()));
     if tool.commands.is_empty() {
         write_arguments_call(&mut text, &specs);
         return text;
@@ -23,10 +23,7 @@ pub fn script<K: Copy + PartialEq>(tool: &CliProgramSpec<K>) -> String {
     text.push_str("[[ $state == rest ]] || return\ncase $line[1] in\n");
     for command in tool.commands {
         let _ = writeln!(text, "{})", command.name);
-        write_arguments_call(
-            &mut text,
-            &specifications(tool, command.flags, command.positionals),
-        );
+        write_arguments_call(&mut text, &specifications(command.flags, command.positionals));
         text.push_str(";;\n");
     }
     text.push_str("esac\n");
@@ -41,13 +38,8 @@ fn write_arguments_call(text: &mut String, specifications: &[String]) {
     );
 }
 
-fn specifications<K: Copy + PartialEq>(
-    tool: &CliProgramSpec<K>,
-    flags: &[CliOption<K>],
-    positionals: &[PositionalArg],
-) -> Vec<String> {
-    let mut specs: Vec<String> = flags.iter().map(|f| flag(tool, f)).collect();
-    specs.push(option_spec(&["-h", "--help"], HELP_OPTION_HELP, "", false));
+fn specifications(flags: &[CliOption], positionals: &[PositionalArg]) -> Vec<String> {
+    let mut specs: Vec<String> = flags.iter().chain([&HELP]).map(option_spec).collect();
     specs.extend(
         positionals
             .iter()
@@ -57,20 +49,20 @@ fn specifications<K: Copy + PartialEq>(
     specs
 }
 
-fn flag<K: Copy + PartialEq>(tool: &CliProgramSpec<K>, flag: &CliOption<K>) -> String {
-    let value = tool.value_completion(flag);
-    let value = value.map_or(String::new(), |(name, completion)| {
-        format!(":{name}:{}", action(completion))
-    });
-    option_spec(flag.names, flag.help, &value, flag.repeat)
-}
-
 /// Returns the `_arguments` specification of an option, such as `'(-C
 /// --config)'{-C,--config}'[help]:FILE:_files'`.
-fn option_spec(names: &[&str], help: &str, value: &str, repeat: bool) -> String {
-    let help = help.replace('\\', "\\\\").replace('[', "\\[").replace(']', "\\]");
+fn option_spec(flag: &CliOption) -> String {
+    let names = flag.names;
+    let value = flag.placeholder().map_or(String::new(), |name| {
+        format!(":{name}:{}", action(flag.completion))
+    });
+    let help = flag
+        .help
+        .replace('\\', "\\\\")
+        .replace('[', "\\[")
+        .replace(']', "\\]");
     let description = shell_quote(&format!("[{help}]{value}"));
-    let prefix = if repeat {
+    let prefix = if flag.repeat {
         shell_quote("*")
     } else {
         shell_quote(&format!("({})", names.join(" ")))

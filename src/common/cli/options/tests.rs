@@ -67,7 +67,7 @@ options! {
 fn parse(line: &str) -> Result<Command, String> {
     let words = line.split_whitespace().map(Into::into).collect();
     let mut parsed = CliProgramSpec::of::<Command>("tool", "")
-        .parse_args(words)
+        .parse_words(words)
         .unwrap();
     Command::read(&mut parsed)
 }
@@ -111,7 +111,7 @@ fn reads_defaults_last_values_and_lists() {
 fn errors_name_the_option_and_its_value() {
     for (line, message) in [
         ("logs shop -n 0", "--tail 0: expected a number from 1 to 999"),
-        ("pack -o a --zstd x", "--zstd x: expected a whole number"),
+        ("pack -o a --zstd x", "--zstd x: expected a number"),
         ("pack", "--output is required"),
     ] {
         assert_eq!(parse(line).unwrap_err(), message);

@@ -38,6 +38,12 @@ impl ValueError for String {
     }
 }
 
+impl ValueError for &'static str {
+    fn message(self, _: &str, _: &str) -> String {
+        self.into()
+    }
+}
+
 pub fn number_in<N>(text: &str, range: RangeInclusive<N>) -> Result<N, Expected>
 where
     N: FromStr + PartialOrd + Display,
@@ -63,7 +69,7 @@ macro_rules! from_str_values {
 from_str_values! {
     String => "a string",
     bool => "true or false",
-    u16, u32, u64, usize => "a whole number",
+    u16, u32, u64, usize => "a number",
     IpAddr => "an IP address, such as 127.0.0.1 or 0.0.0.0",
     SocketAddr => "an IP address and port, such as 10.1.0.2:22682",
 }

@@ -7,12 +7,14 @@ use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::path::PathBuf;
 
+use common::cli::ToArgs;
 use sys::fd_passing::FdPassingSocket;
 use sys::process::{self, ChildProcess};
 
-use crate::instance;
 use crate::knot::message::{DIE_WITH_TREE, INSTANCE, LAYER, RELEASE, START_CHECK, START_FD};
+use crate::knot::options::identifying_arguments;
 use crate::log::umask::LOG_UMASK_VAR;
+use crate::options::LogOptions;
 use crate::tree::lifecycle::DesiredContainerInstance;
 
 /// The environment variables that `lithos_knot` inherits from the supervisor.
@@ -25,8 +27,7 @@ pub struct LithosKnotLauncher {
     pub knot: PathBuf,
     /// The absolute path of `master.yaml`.
     pub master: PathBuf,
-    /// Logging options, appended after the other command-line arguments.
-    pub options: Vec<String>,
+    pub log: LogOptions,
     /// Whether containers are stopped when the supervisor dies.
     pub die_with_tree: bool,
     /// The signals that the supervisor ignores but containers must not ignore. Bit `n - 1` represents signal
@@ -35,15 +36,15 @@ pub struct LithosKnotLauncher {
 }
 
 impl LithosKnotLauncher {
-    /// Builds the `lithos_knot` command line for `instance`. The leading arguments are a stable interface and
-    /// must not change.
+    /// Builds the `lithos_knot` command line for `instance`.
     fn arguments(&self, instance: &DesiredContainerInstance) -> Vec<OsString> {
         let mut argv: Vec<OsString> = vec![self.knot.clone().into()];
-        argv.extend(["--name", &instance.name, "--master"].map(OsString::from));
-        argv.push(self.master.clone().into());
-        let visible_json = instance::ContainerInstanceConfig::redact_variables(&instance.json);
-        argv.extend(["--config", visible_json.as_ref().unwrap_or(&instance.json)].map(OsString::from));
-        argv.extend(self.options.iter().map(OsString::from));
+        argv.extend(identifying_arguments(
+            &instance.name,
+            &self.master,
+            &instance.json,
+        ));
+        argv.extend(self.log.to_args().into_iter().map(OsString::from));
         argv
     }
 
@@ -110,7 +111,10 @@ mod tests {
         let launcher = LithosKnotLauncher {
             knot: "/usr/bin/lithos_knot".into(),
             master: "/etc/lithos/master.yaml".into(),
-            options: vec!["--log-stderr".into()],
+            log: LogOptions {
+                stderr: true,
+                level: None,
+            },
             die_with_tree: false,
             ignored_signals: 0,
         };

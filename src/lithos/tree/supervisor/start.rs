@@ -1,10 +1,9 @@
 //! Initializes the supervisor from the command line, on a first start, after a reload or after a crash.
 
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
-use common::cli::ParsedArgs;
 use common::daemon::handover::claim;
 use common::daemon::journal::DaemonLogger;
 use common::daemon::pid_file::PidFile;
@@ -31,7 +30,7 @@ use crate::tree::freeze_server::FreezeServer;
 use crate::tree::job_store::JobRunStore;
 use crate::tree::lifecycle::ContainerSupervisionStateMachine;
 use crate::tree::metrics::{self, SupervisorMetricsPublisher};
-use crate::tree::options::{self, LithosTreeFlag};
+use crate::tree::options::{self, TreeOptions};
 use crate::tree::output_logs::LogMaintenanceScheduler;
 use crate::tree::restart_requests;
 use crate::tree::takeover;
@@ -60,7 +59,7 @@ pub const AFTER_FAULT_ENV_VAR: &str = "LITHOS_AFTER_FAULT";
 pub type FatalStartupError = (i32, String);
 
 /// Initializes this process as the node's supervisor and takes over any running containers.
-pub fn start(parsed: &ParsedArgs<LithosTreeFlag>) -> Result<NodeContainerSupervisor, FatalStartupError> {
+pub fn start(options: &TreeOptions) -> Result<NodeContainerSupervisor, FatalStartupError> {
     let fatal = |text: String| (1, text);
     let (state, handover_error) = match handover::receive() {
         Ok(state) => (state, None),
@@ -96,14 +95,14 @@ pub fn start(parsed: &ParsedArgs<LithosTreeFlag>) -> Result<NodeContainerSupervi
             "cannot set up signal handling: {e}; check the limits on open files and memory"
         ))
     })?;
-    let loaded = options::load(parsed, state.as_ref()).map_err(fatal)?;
+    let loaded = options::load(&options.master, state.as_ref()).map_err(fatal)?;
     let missing = ensure_prerequisites(&loaded.master, state.is_some())?;
     // A reload re-executes the supervisor and passes its state in a file descriptor. Detect a reload by the
     // environment variable that names this descriptor, because the state itself may be unreadable.
     let is_first = std::env::var_os(handover::STATE_FD).is_none();
     let metrics = loaded.master.runtime_dir.join("metrics");
     let metrics = metric_files::resolve_base_path(&program, &metrics, is_first);
-    let journal = open_journal(&loaded.master, parsed);
+    let journal = open_journal(&loaded.master, options);
     let pid_file = acquire_pid_file(&loaded.master, state.as_ref()).map_err(fatal)?;
     init_warnings.iter().for_each(|warning| journal.warn(warning));
     if let Err(e) = log::umask::publish(&loaded.master.runtime_dir) {
@@ -121,7 +120,13 @@ pub fn start(parsed: &ParsedArgs<LithosTreeFlag>) -> Result<NodeContainerSupervi
         removal_time_limit: Some(STATE_REMOVAL_TIME_LIMIT),
         removers: Vec::new(),
     };
-    let launcher = build_launcher(parsed, program.with_file_name(KNOT_PROCESS_NAME), &loaded.path);
+    let launcher = LithosKnotLauncher {
+        knot: program.with_file_name(KNOT_PROCESS_NAME),
+        master: loaded.path.clone(),
+        log: options.log.clone(),
+        die_with_tree: options.die_with_tree,
+        ignored_signals: process::ignored_signals(),
+    };
     let records = ContainerRecordStore::new(&loaded.master.runtime_dir);
     raise_descriptor_limit();
     let mut supervisor = NodeContainerSupervisor {
@@ -154,8 +159,8 @@ pub fn start(parsed: &ParsedArgs<LithosTreeFlag>) -> Result<NodeContainerSupervi
 
 /// Implements `lithos_tree --check`. The sandbox files (per-application settings) are not checked, because
 /// one invalid file must not prevent the other applications from starting.
-pub fn check(parsed: &ParsedArgs<LithosTreeFlag>) -> Result<(), FatalStartupError> {
-    let loaded = options::load(parsed, None).map_err(|text| (1, text))?;
+pub fn check(master: &Path) -> Result<(), FatalStartupError> {
+    let loaded = options::load(master, None).map_err(|text| (1, text))?;
     ensure_prerequisites(&loaded.master, false).map(drop)
 }
 
@@ -207,12 +212,10 @@ fn recover_from_faults(program: &Path) -> std::io::Result<()> {
 
 /// Opens the supervisor's log. Falls back to standard error if that fails, for example on a full or read-only
 /// disk.
-fn open_journal(master: &LithosMasterConfig, parsed: &ParsedArgs<LithosTreeFlag>) -> DaemonLogger {
+fn open_journal(master: &LithosMasterConfig, options: &TreeOptions) -> DaemonLogger {
     let path = master.log_file();
-    let level = parsed.last(LithosTreeFlag::LogLevel).unwrap_or(&master.log_level);
-    let opened = log::umask::with_log_file_umask(|| {
-        DaemonLogger::open(&path, level, parsed.has(LithosTreeFlag::LogStderr))
-    });
+    let level = options.log.level.as_deref().unwrap_or(&master.log_level);
+    let opened = log::umask::with_log_file_umask(|| DaemonLogger::open(&path, level, options.log.stderr));
     let journal = opened.unwrap_or_else(|e| {
         let journal = DaemonLogger::stderr(level, true);
         journal.error(&format!("cannot open log {}: {e}", path.display()));
@@ -231,23 +234,6 @@ fn acquire_pid_file(
     match state.and_then(|state| PidFile::inherit(claim(Some(state.pid_file))?, TREE_PROCESS_NAME)) {
         Some(held) => held.ensure_locked_at(&path),
         None => PidFile::acquire(&path, TREE_PROCESS_NAME),
-    }
-}
-
-fn build_launcher(parsed: &ParsedArgs<LithosTreeFlag>, knot: PathBuf, master: &Path) -> LithosKnotLauncher {
-    let mut options = Vec::new();
-    if parsed.has(LithosTreeFlag::LogStderr) {
-        options.push("--log-stderr".to_string());
-    }
-    if let Some(level) = parsed.last(LithosTreeFlag::LogLevel) {
-        options.extend(["--log-level".to_string(), level.to_string()]);
-    }
-    LithosKnotLauncher {
-        knot,
-        master: master.to_path_buf(),
-        options,
-        die_with_tree: parsed.has(LithosTreeFlag::DieWithTree),
-        ignored_signals: process::ignored_signals(),
     }
 }
 

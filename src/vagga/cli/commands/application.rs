@@ -3,30 +3,26 @@
 
 use std::collections::BTreeMap;
 
-pub(super) use common::application::command_line::JSON;
 use common::application::command_line::{
     BackupOptions, BackupsOptions, CancelOptions, ListOptions, LogsOptions, PortForwardOptions,
     RestartOptions, RollbackOptions, RunOptions, SetAsideOptions, StopOrStartOptions, TopOptions,
 };
-use common::cli::{CliOptions, PositionalArg, ToArgs, flag, options};
+use common::cli::{ToArgs, flag, options};
 use vagga_base::failure::exit;
 use vagga_deploy::deploy_file::{self, ApplicationDeployFile};
-pub use vagga_deploy::release::PULL;
 use vagga_deploy::release::{self, DeployOptions};
 use vagga_deploy::verwalter::VerwalterInvocation;
 use vagga_project::config::ProjectCommandConfig;
 
 use super::{
-    BuiltinCommand, Handler, ParsedVaggaArgs, VaggaError, VaggaGlobalOptions, VaggaProject, deploy, exec,
-    names, restore, top,
+    BuiltinCommand, Handler, VaggaError, VaggaGlobalOptions, VaggaProject, deploy, exec, names, restore, top,
 };
 use crate::project;
-use crate::table::{CONTAINERS_ONLY, ENV, ENV_FILE, ISOLATE_NETWORK, RUN_MULTI, USE_ENV};
 
 /// Declares a command that runs the subcommand of `verwalter app` with the same name and options.
 macro_rules! forwarded {
     ($name:literal, $options:ty, $about:literal) => {
-        BuiltinCommand::of::<$options>(
+        BuiltinCommand::new::<$options>(
             $name,
             $about,
             &Handler::Standalone(|globals, options| forward($name, globals, options)),
@@ -34,8 +30,6 @@ macro_rules! forwarded {
         .overridable()
     };
 }
-
-pub(super) const DEPLOYED_SERVICE: PositionalArg = PortForwardOptions::POSITIONALS[0];
 
 const PS: BuiltinCommand = forwarded!(
     "ps",
@@ -63,7 +57,7 @@ options! {
     }
 }
 
-const LOGS: BuiltinCommand = BuiltinCommand::of(
+const LOGS: BuiltinCommand = BuiltinCommand::new(
     "logs",
     "Show the output of an application's instances on all nodes",
     // verwalter never colors its prefixes.
@@ -155,7 +149,7 @@ pub const SET_ASIDE: BuiltinCommand = forwarded!(
 )
 .examples(&["vagga set-aside --on shop web.5e0c81d2 > files.tar"]);
 
-pub const DEPLOY: BuiltinCommand = BuiltinCommand::of(
+pub const DEPLOY: BuiltinCommand = BuiltinCommand::new(
     "deploy",
     "Deploy the project's services to the application that --on names, and wait for the rollout. \
      Without --on, the project's only deploy file selects the application",
@@ -198,41 +192,6 @@ pub fn unsupported(message: String) -> VaggaError {
     VaggaError::new(message).with_exit(exit::USAGE).with_hint(format!(
         "--on works with {names} and the project's !Command entries"
     ))
-}
-
-/// Checks the global options of a command line, if it acts on an application.
-pub fn check_options(
-    globals: &VaggaGlobalOptions,
-    parsed: &ParsedVaggaArgs,
-    builtin: Option<&BuiltinCommand>,
-) -> Result<(), VaggaError> {
-    let Some(application) = &globals.application else {
-        return Ok(());
-    };
-    check_application_name(application, "vagga --on APP COMMAND")?;
-    let local_options = [
-        ENV,
-        ENV_FILE,
-        USE_ENV,
-        ISOLATE_NETWORK,
-        CONTAINERS_ONLY,
-        RUN_MULTI,
-    ];
-    let is_deployment = builtin.is_some_and(|builtin| builtin.name == DEPLOY.name);
-    let mut given = local_options.iter().filter(|option| parsed.has(option.key));
-    if let Some(option) = given.find(|option| !is_deployment || option.key != ENV.key) {
-        return Err(
-            VaggaError::new(format!("{} cannot be used with --on", option.names[0]))
-                .with_exit(exit::USAGE)
-                .with_hint(format!(
-                    "remove the option; production settings belong in {application}.deploy.yaml"
-                )),
-        );
-    }
-    if parsed.positionals.is_empty() {
-        return Err(unsupported(format!("--on {application} needs a command")));
-    }
-    Ok(())
 }
 
 pub fn run_project_command(
@@ -325,7 +284,7 @@ pub(super) fn record_compose_files(
 }
 
 /// `usage` is the command line to suggest.
-pub(super) fn check_application_name(name: &str, usage: &str) -> Result<(), VaggaError> {
+pub fn check_application_name(name: &str, usage: &str) -> Result<(), VaggaError> {
     let is_name_char = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || "-_.".contains(c);
     if name.starts_with(|c: char| c.is_ascii_alphanumeric()) && name.chars().all(is_name_char) {
         return Ok(());

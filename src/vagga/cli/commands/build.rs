@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use common::cli::{PositionalArg, PositionalArgArity};
+use common::cli::{CliOption, PositionalArg, flag, option, options, positional};
 use vagga_base::options::ContainerRebuildPolicy;
 use vagga_deploy::plan::registry_images::registry_images;
 use vagga_project::config::SetupStep;
@@ -13,70 +13,59 @@ use vagga_project::storage::{ContainerImage, pulls};
 use vagga_run::setup::service_root;
 
 use super::{
-    BuiltinCommand, BuiltinCommandHandler, CONTAINER, ParsedVaggaArgs, ProjectStorage, VaggaCliOptionSpec,
-    VaggaError, VaggaGlobalOptions, VaggaProject, flag, names,
+    BuiltinCommand, CONTAINER, Handler, ProjectStorage, VaggaError, VaggaGlobalOptions, VaggaProject, names,
 };
 use crate::compose_consent;
 use crate::dispatch::env_var;
 use crate::one_off;
 use crate::project::load_checked;
-use crate::table::ignored_flag;
+use crate::table::ignored;
 
-const FORCE: VaggaCliOptionSpec = flag(
-    &["--force", "--no-cache"],
-    "Rebuild even if the container is up to date",
-)
-.suggest_first(1);
-const PULL_BASES: VaggaCliOptionSpec = flag(&["--pull"], "Also rebuild if the tag of a base image has moved");
-const BUILD_ARG: VaggaCliOptionSpec = flag(
-    &["--build-arg"],
-    "Set an ARG of the Dockerfile until the next build command; NAME alone passes on your value",
-)
-.takes("NAME=VALUE");
-const IGNORE_FAILURES: VaggaCliOptionSpec = flag(
-    &["--ignore-pull-failures"],
-    "Only warn about images that cannot be downloaded",
-);
-const QUIET: VaggaCliOptionSpec = ignored_flag(&["-q", "--quiet"]);
-const NAMES: PositionalArg = PositionalArg {
-    name: "name",
-    arity: PositionalArgArity::Rest,
-    help: "Services or containers (default: all services)",
-    ..CONTAINER
-};
+const QUIET: CliOption = ignored(flag(&["-q", "--quiet"]));
+const NAMES: PositionalArg = positional("name")
+    .help("Services or containers (default: all services)")
+    .complete(CONTAINER.completion);
+
+options! {
+    struct BuildOptions {
+        /// Rebuild even if the container is up to date
+        force: bool = flag(&["--force", "--no-cache"]).suggest_first(1),
+        /// Also rebuild if the tag of a base image has moved
+        pull_bases: bool = flag(&["--pull"]),
+        /// Set an ARG of the Dockerfile until the next build command; NAME alone passes on your value
+        build_args: Vec<String> = option(&["--build-arg"], "NAME=VALUE"),
+        _quiet: bool = QUIET,
+        _progress: Option<String> = ignored(option(&["--progress"], "MODE")),
+        _docker_flags: bool = ignored(flag(&["--force-rm", "--no-rm", "--parallel", "--compress"])),
+        names: Vec<String> = NAMES,
+    }
+
+    struct PullOptions {
+        /// Only warn about images that cannot be downloaded
+        ignore_failures: bool = flag(&["--ignore-pull-failures"]),
+        _quiet: bool = QUIET,
+        _docker_flags: bool = ignored(flag(&["--ignore-buildable", "--parallel", "--no-parallel"])),
+        names: Vec<String> = NAMES,
+    }
+}
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "build",
     "Build a container or a service's image unless it is up to date",
-    BuiltinCommandHandler::Project(run_build),
+    &Handler::Project(run_build),
 )
 .examples(&[
     "vagga build",
     "vagga build --force web",
     "vagga build --pull --build-arg UID=1000 web",
-])
-.flags(&[
-    FORCE,
-    PULL_BASES,
-    BUILD_ARG,
-    QUIET,
-    ignored_flag(&["--progress"]).takes("MODE"),
-    ignored_flag(&["--force-rm", "--no-rm", "--parallel", "--compress"]),
-])
-.positionals(&[NAMES]);
+]);
 
 pub const PULL: BuiltinCommand = BuiltinCommand::new(
     "pull",
     "Download the current versions of the services' registry images",
-    BuiltinCommandHandler::Project(run_pull),
+    &Handler::Project(run_pull),
 )
 .examples(&["vagga pull", "vagga pull db"])
-.flags(&[
-    IGNORE_FAILURES,
-    QUIET,
-    ignored_flag(&["--ignore-buildable", "--parallel", "--no-parallel"]),
-])
-.positionals(&[NAMES])
 .uncommon()
 .overridable();
 
@@ -84,11 +73,11 @@ pub const PULL: BuiltinCommand = BuiltinCommand::new(
 fn select<'a>(
     project: &'a VaggaProject,
     globals: &VaggaGlobalOptions,
-    parsed: &'a ParsedVaggaArgs,
+    requested: &'a [String],
 ) -> Result<BTreeSet<&'a str>, VaggaError> {
     let config = &project.config;
     let mut containers = BTreeSet::new();
-    for name in &parsed.positionals {
+    for name in requested {
         let container = if names::means_service(config, globals, name) {
             &one_off::find_service(project, name)?.config.container
         } else {
@@ -97,7 +86,7 @@ fn select<'a>(
         names::check_container(config, container)?;
         containers.insert(container.as_str());
     }
-    if parsed.positionals.is_empty() {
+    if requested.is_empty() {
         let services =
             names::services(config).filter(|(group, name, _)| project.includes_by_default(group, name));
         containers.extend(services.map(|(.., container)| container));
@@ -112,13 +101,13 @@ fn select<'a>(
 fn run_build(
     project: &VaggaProject,
     globals: &VaggaGlobalOptions,
-    parsed: &ParsedVaggaArgs,
+    options: BuildOptions,
 ) -> Result<u8, VaggaError> {
-    let mut containers = select(project, globals, parsed)?;
+    let mut containers = select(project, globals, &options.names)?;
     // As in Compose, rebuilding everything must not upgrade the database.
-    containers.retain(|name| !parsed.positionals.is_empty() || !project.is_ready_made_image(name));
+    containers.retain(|name| !options.names.is_empty() || !project.is_ready_made_image(name));
     let mut declared = containers.clone();
-    if parsed.positionals.is_empty() {
+    if options.names.is_empty() {
         declared.extend(compose_consent::left_out_services(project, &containers));
     }
     compose_consent::check_builds(project, &declared)?;
@@ -126,17 +115,17 @@ fn run_build(
     let build_all = |project: &VaggaProject| {
         for name in &containers {
             downloads::refresh(project, &storage, name, globals.build_mode)?;
-            if parsed.has(PULL_BASES.key) && !parsed.has(FORCE.key) && !project.is_ready_made_image(name) {
+            if options.pull_bases && !options.force && !project.is_ready_made_image(name) {
                 build_on_current_bases(project, &storage, name, globals.build_mode)?;
             } else {
-                build::ensure(project, &storage, name, globals.build_mode, parsed.has(FORCE.key))?;
+                build::ensure(project, &storage, name, globals.build_mode, options.force)?;
             }
-            mark_outdated(project, &storage, name, &parsed.positionals);
+            mark_outdated(project, &storage, name, &options.names);
         }
         Ok(0)
     };
     let previous = build_args::read(&project.root)?;
-    let updated = replace_build_args(project, previous.clone(), &containers, parsed)?;
+    let updated = replace_build_args(project, previous.clone(), &containers, &options.build_args)?;
     if updated == previous {
         return build_all(project);
     }
@@ -154,13 +143,13 @@ fn replace_build_args(
     project: &VaggaProject,
     mut saved: SavedBuildArgs,
     containers: &BTreeSet<&str>,
-    parsed: &ParsedVaggaArgs,
+    requested: &[String],
 ) -> Result<SavedBuildArgs, VaggaError> {
     let mut args = BTreeMap::new();
-    for text in parsed.values(BUILD_ARG.key) {
+    for text in requested {
         let (name, value) = match text.split_once('=') {
             Some((name, value)) => (name, Some(value.to_string())),
-            None => (text.as_str(), env_var(&text)),
+            None => (text.as_str(), env_var(text)),
         };
         if name.is_empty() {
             return Err(COMMAND.usage_failure("--build-arg needs a name; write NAME=VALUE"));
@@ -259,15 +248,15 @@ pub fn pull_image(
 fn run_pull(
     project: &VaggaProject,
     globals: &VaggaGlobalOptions,
-    parsed: &ParsedVaggaArgs,
+    options: PullOptions,
 ) -> Result<u8, VaggaError> {
-    let containers = select(project, globals, parsed)?;
+    let containers = select(project, globals, &options.names)?;
     let storage = ProjectStorage::open(project)?;
     for name in containers {
         if project.is_ready_made_image(name) {
             match pull_image(project, &storage, name, globals.build_mode) {
                 // Higher codes stand for signals.
-                Err(failure) if parsed.has(IGNORE_FAILURES.key) && failure.exit <= 128 => {
+                Err(failure) if options.ignore_failures && failure.exit <= 128 => {
                     log::warn!("cannot pull {name}: {failure}")
                 }
                 result => result?,

@@ -2,12 +2,12 @@
 
 use vagga_run::planning::build_shell;
 
-use super::{BuiltinCommand, BuiltinCommandHandler};
+use super::{BuiltinCommand, Handler};
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "build_shell",
     "Open a BusyBox shell with access to the project and vagga's storage",
-    BuiltinCommandHandler::Project(|project, globals, _| build_shell::run(project, globals)),
+    &Handler::Project(|project, globals, ()| build_shell::run(project, globals)),
 )
 .examples(&["vagga build_shell"])
 .ignore_arguments();

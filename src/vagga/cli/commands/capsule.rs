@@ -7,49 +7,53 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::{fs, io};
 
-use common::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
+use common::cli::ShellCompletionKind::Words;
+use common::cli::{CliOptions, CommandLineGrammar, EarlyExit, flag, option, options, positional};
 use vagga_base::failure::exit;
 use vagga_base::fetch::{self, DownloadClient, FileFetchRequest, ProxySettingsSource};
 use vagga_base::options::ContainerRebuildPolicy;
 use vagga_project::images::build;
 
 use super::{
-    BuiltinCommand, BuiltinCommandHandler, ProjectStorage, VaggaError, VaggaGlobalOptions, VaggaProject,
-    names, output,
+    BuiltinCommand, CONTAINER, Handler, ProjectStorage, VaggaError, VaggaGlobalOptions, VaggaProject, names,
+    output,
 };
-use crate::{project, run};
+use crate::{arguments, project, run};
+
+options! {
+    struct Options {
+        /// One of: build [--force] [--print-version] CONTAINER; run CONTAINER COMMAND; download URL; script URL
+        _subcommand: String = positional("subcommand")
+            .complete(Words(&["build", "run", "download", "script"])),
+        /// Arguments of the subcommand; download and script accept --sha256 HASH and --refresh
+        _args: Vec<String> = positional("args").command_line(),
+    }
+
+    struct BuildOptions {
+        /// Rebuild even if the container is up to date
+        force: bool = flag(&["--force"]),
+        /// Print the name of the image
+        print_version: bool = flag(&["--print-version"]),
+        containers: Vec<String> = CONTAINER,
+    }
+
+    struct DownloadOptions {
+        /// Expected digest of the file
+        sha256: Option<String> = option(&["--sha256"], "HASH"),
+        /// Download the file even if it is cached
+        refresh: bool = flag(&["--refresh"]),
+        /// Address of the file, and the arguments for a script
+        words: Vec<String> = positional("url").command_line(),
+    }
+}
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "capsule",
     "Build, run or download from inside a !CapsuleCommand",
-    BuiltinCommandHandler::RawArgs(run_subcommand),
+    &Handler::<Options>::RawArgs(run_subcommand),
 )
 .examples(&["vagga _capsule build app", "vagga _capsule run app make test"])
-.positionals(&[
-    PositionalArg {
-        name: "subcommand",
-        arity: PositionalArgArity::Required,
-        help: "One of: build [--force] [--print-version] CONTAINER; run CONTAINER COMMAND; download URL; script URL",
-        completion: ShellCompletionKind::Words(&["build", "run", "download", "script"]),
-    },
-    PositionalArg {
-        name: "args",
-        arity: PositionalArgArity::Rest,
-        help: "Arguments of the subcommand; download and script accept --sha256 HASH and --refresh",
-        completion: ShellCompletionKind::Nothing,
-    },
-])
-.stop_at_positional()
 .uncommon();
-
-/// The options of a `_capsule` subcommand, which precede its positional arguments.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-struct CapsuleSubcommandOptions {
-    force: bool,
-    print_version: bool,
-    refresh: bool,
-    sha256: Option<String>,
-}
 
 /// Runs a `_capsule` subcommand. Fails with exit code 127 for an unknown subcommand and with 122 for a usage
 /// error.
@@ -61,10 +65,10 @@ fn run_subcommand(globals: &VaggaGlobalOptions, args: &[String]) -> Result<u8, V
         return Err(usage("a subcommand is required"));
     };
     match subcommand.as_str() {
-        "build" | "version" => build(globals, rest),
+        "build" | "version" => with_options(subcommand, rest, |options| build(globals, options)),
         "run" => run(globals, rest),
-        "download" => download(globals, rest),
-        "script" => script(globals, rest),
+        "download" => with_options(subcommand, rest, |options| download(globals, options)),
+        "script" => with_options(subcommand, rest, |options| script(globals, options)),
         other => Err(VaggaError::new(format!("unknown subcommand {other:?}"))
             .with_exit(exit::NO_COMMAND)
             .with_hint("the subcommands of vagga _capsule are build, run, download and script")),
@@ -80,37 +84,21 @@ fn usage(message: &str) -> VaggaError {
     VaggaError::usage(text)
 }
 
-/// Parses the leading options, which must be in `allowed`, and returns them with the remaining arguments.
-fn parse_options<'a>(
-    args: &'a [String],
-    allowed: &[&str],
-) -> Result<(CapsuleSubcommandOptions, &'a [String]), VaggaError> {
-    let mut options = CapsuleSubcommandOptions::default();
-    let mut rest = args;
-    while let Some((word, after)) = rest.split_first().filter(|(word, _)| word.starts_with("--")) {
-        if !allowed.contains(&word.as_str()) {
-            return Err(usage(&format!("Unknown option {word}")));
-        }
-        rest = after;
-        match word.as_str() {
-            "--force" => options.force = true,
-            "--print-version" => options.print_version = true,
-            "--refresh" => options.refresh = true,
-            _ => {
-                let (value, after) = rest
-                    .split_first()
-                    .ok_or_else(|| usage("--sha256 requires an argument"))?;
-                options.sha256 = Some(value.clone());
-                rest = after;
-            }
-        }
+/// Parses the arguments of the subcommand `name`, and passes them to `work`.
+fn with_options<T: CliOptions>(
+    name: &str,
+    args: &[String],
+    work: impl FnOnce(T) -> Result<u8, VaggaError>,
+) -> Result<u8, VaggaError> {
+    match CommandLineGrammar::of::<T>(&format!("vagga _capsule {name}")).read(args) {
+        Ok(options) => work(options),
+        Err(EarlyExit::Help) => output::out(&COMMAND.help(args)),
+        Err(EarlyExit::UsageError(text)) => Err(arguments::usage_error(text)),
     }
-    Ok((options, rest))
 }
 
-fn build(globals: &VaggaGlobalOptions, args: &[String]) -> Result<u8, VaggaError> {
-    let (options, rest) = parse_options(args, &["--force", "--print-version"])?;
-    let [container] = rest else {
+fn build(globals: &VaggaGlobalOptions, options: BuildOptions) -> Result<u8, VaggaError> {
+    let [container] = &options.containers[..] else {
         return Err(usage("expected exactly one CONTAINER"));
     };
     let project = project::load_checked(globals)?;
@@ -141,9 +129,8 @@ fn run(globals: &VaggaGlobalOptions, args: &[String]) -> Result<u8, VaggaError> 
     run::in_container(&project, globals, container, false, argv, None)
 }
 
-fn download(globals: &VaggaGlobalOptions, args: &[String]) -> Result<u8, VaggaError> {
-    let (options, rest) = parse_options(args, &["--sha256", "--refresh"])?;
-    let [url] = rest else {
+fn download(globals: &VaggaGlobalOptions, options: DownloadOptions) -> Result<u8, VaggaError> {
+    let [url] = &options.words[..] else {
         return Err(usage("expected exactly one URL"));
     };
     let project = project::load_checked(globals)?;
@@ -151,9 +138,11 @@ fn download(globals: &VaggaGlobalOptions, args: &[String]) -> Result<u8, VaggaEr
     output::out(&format!("{}\n", path.display()))
 }
 
-fn script(globals: &VaggaGlobalOptions, args: &[String]) -> Result<u8, VaggaError> {
-    let (options, rest) = parse_options(args, &["--sha256", "--refresh"])?;
-    let (url, arguments) = rest.split_first().ok_or_else(|| usage("expected a URL"))?;
+fn script(globals: &VaggaGlobalOptions, options: DownloadOptions) -> Result<u8, VaggaError> {
+    let (url, arguments) = options
+        .words
+        .split_first()
+        .ok_or_else(|| usage("expected a URL"))?;
     let project = project::load_checked(globals)?;
     let path = fetch_cached(&project, url, &options)?;
     let exec_error = |e: io::Error| VaggaError::new(format!("cannot run {}: {e}", path.display()));
@@ -166,11 +155,7 @@ fn script(globals: &VaggaGlobalOptions, args: &[String]) -> Result<u8, VaggaErro
 
 /// Downloads `url` into the cache, unless it is already there and `--refresh` is not given. Returns the
 /// file's path.
-fn fetch_cached(
-    project: &VaggaProject,
-    url: &str,
-    options: &CapsuleSubcommandOptions,
-) -> Result<PathBuf, VaggaError> {
+fn fetch_cached(project: &VaggaProject, url: &str, options: &DownloadOptions) -> Result<PathBuf, VaggaError> {
     let storage = ProjectStorage::open(project)?.for_downloads()?;
     let fail = |e: fetch::FileFetchError| VaggaError::from(e);
     let urls = [url.to_string()];

@@ -1,12 +1,12 @@
 //! The `vagga check_overlayfs_support` command, which tests for rootless overlayfs.
 
-use super::{BuiltinCommand, BuiltinCommandHandler, output};
+use super::{BuiltinCommand, Handler, output};
 use crate::doctor;
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "check_overlayfs_support",
     "Check whether this host supports rootless overlayfs",
-    BuiltinCommandHandler::Project(|_, _, _| {
+    &Handler::Project(|_, _, ()| {
         if doctor::overlay_support()? {
             output::out("supported\n")
         } else {

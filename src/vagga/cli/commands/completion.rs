@@ -1,26 +1,28 @@
 //! The `vagga completion` command, which prints a shell completion script.
 
-use common::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
+use common::cli::ShellCompletionKind::Words;
+use common::cli::{options, positional};
 
-use super::{BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaError, output};
+use super::{BuiltinCommand, Handler, VaggaError, output};
 use crate::completion;
+
+options! {
+    struct Options {
+        /// bash, zsh or fish
+        shell: String = positional("shell").complete(Words(&["bash", "zsh", "fish"])),
+    }
+}
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "completion",
     "Print a shell completion script",
-    BuiltinCommandHandler::Standalone(|_, parsed| run(parsed)),
+    &Handler::Standalone(|_, options| run(options)),
 )
 .examples(&["vagga completion bash > ~/.local/share/bash-completion/completions/vagga"])
-.positionals(&[PositionalArg {
-    name: "shell",
-    arity: PositionalArgArity::Required,
-    help: "bash, zsh or fish",
-    completion: ShellCompletionKind::Words(&["bash", "zsh", "fish"]),
-}])
 .uncommon();
 
-fn run(parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
-    let shell = parsed.positional(0);
+fn run(options: Options) -> Result<u8, VaggaError> {
+    let shell = &options.shell;
     match completion::script(shell) {
         Some(text) => output::out(text),
         None => Err(COMMAND.usage_failure(&format!("Invalid value {shell:?}: expected bash, zsh or fish"))),

@@ -1,35 +1,36 @@
 //! The `vagga config` command, which prints the Compose project as `docker compose config` does.
 
+use common::cli::{flag, option, options};
 use vagga_base::failure::exit;
 use vagga_compose::canonical;
 
-use super::{
-    BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
-    VaggaGlobalOptions, VaggaProject, flag, output,
-};
+use super::{BuiltinCommand, Handler, VaggaError, VaggaGlobalOptions, VaggaProject, output};
 
-const FORMAT: VaggaCliOptionSpec = flag(&["--format"], "Print `yaml` (the default) or `json`")
-    .takes("FORMAT")
-    .once();
-const QUIET: VaggaCliOptionSpec = flag(&["-q", "--quiet"], "Only validate the Compose files");
-const SERVICES: VaggaCliOptionSpec = flag(&["--services"], "Print the name of each active service");
-const IMAGES: VaggaCliOptionSpec = flag(&["--images"], "Print the image name of each active service");
-const VOLUMES: VaggaCliOptionSpec = flag(
-    &["--volumes"],
-    "Print the name of each volume that an active service uses",
-);
+options! {
+    struct Options {
+        /// Print `yaml` (the default) or `json`
+        format: String = option(&["--format"], "FORMAT").once().default("yaml"),
+        /// Only validate the Compose files
+        quiet: bool = flag(&["-q", "--quiet"]),
+        /// Print the name of each active service
+        services: bool = flag(&["--services"]),
+        /// Print the image name of each active service
+        images: bool = flag(&["--images"]),
+        /// Print the name of each volume that an active service uses
+        volumes: bool = flag(&["--volumes"]),
+    }
+}
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "config",
     "Print the merged Compose files, with the values of their variables",
-    BuiltinCommandHandler::Project(run),
+    &Handler::Project(run),
 )
 .examples(&[
     "vagga config",
     "vagga config --services",
     "vagga config --format json",
 ])
-.flags(&[FORMAT, QUIET, SERVICES, IMAGES, VOLUMES])
 .uncommon()
 .overridable();
 
@@ -43,8 +44,8 @@ pub(super) fn image_name(project: &VaggaProject, service: &str) -> String {
     declared.unwrap_or_else(|| format!("{}-{service}", project.compose.name))
 }
 
-fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
-    let format = parsed.last(FORMAT.key).unwrap_or("yaml");
+fn run(project: &VaggaProject, _: &VaggaGlobalOptions, options: Options) -> Result<u8, VaggaError> {
+    let format = options.format.as_str();
     if !["yaml", "json"].contains(&format) {
         return Err(COMMAND.usage_failure(&format!("unknown format {format:?}; use yaml or json")));
     }
@@ -62,9 +63,9 @@ fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs)
         let entries = described[section].as_object().into_iter().flatten();
         String::from_iter(entries.map(|(name, _)| format!("{name}\n")))
     };
-    let text = if parsed.has(SERVICES.key) {
+    let text = if options.services {
         names("services")
-    } else if parsed.has(IMAGES.key) {
+    } else if options.images {
         let services = project
             .compose
             .services
@@ -73,9 +74,9 @@ fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs)
         services
             .map(|service| image_name(project, &service.name) + "\n")
             .collect()
-    } else if parsed.has(VOLUMES.key) {
+    } else if options.volumes {
         names("volumes")
-    } else if parsed.has(QUIET.key) {
+    } else if options.quiet {
         String::new()
     } else if format == "json" {
         format!("{described:#}\n")

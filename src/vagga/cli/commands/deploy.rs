@@ -51,7 +51,7 @@ options! {
 /// Exit code of `verwalter_ctl` for a usage error.
 const VERWALTER_USAGE_EXIT_CODE: u8 = 2;
 
-pub const COMMAND: BuiltinCommand = BuiltinCommand::of(
+pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "deploy",
     "Deploy a container to a cluster, or a whole application with --on, and wait for the rollout or rollback",
     &Handler::Project(run),

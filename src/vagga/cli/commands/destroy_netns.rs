@@ -3,13 +3,11 @@
 
 use vagga_run::network::gateway;
 
-use super::create_netns::{FLAGS, options};
-use super::{BuiltinCommand, BuiltinCommandHandler};
+use super::{BuiltinCommand, Handler};
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "destroy_netns",
     "Remove the gateway network namespace (uses sudo)",
-    BuiltinCommandHandler::Standalone(|_, parsed| gateway::destroy(&options(parsed))),
+    &Handler::Standalone(|_, options| gateway::destroy(&options)),
 )
-.examples(&["vagga destroy_netns --dry-run"])
-.flags(FLAGS);
+.examples(&["vagga destroy_netns --dry-run"]);

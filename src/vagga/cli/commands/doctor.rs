@@ -1,31 +1,32 @@
 //! The `vagga doctor` command, which checks that the host can run vagga.
 
 use common::cli::output::print;
+use common::cli::{flag, options};
 use vagga_base::failure::IoErrorContextExt;
 use vagga_base::sandbox::apparmor;
 
-use super::{BuiltinCommand, BuiltinCommandHandler, VaggaCliOptionSpec, flag};
+use super::{BuiltinCommand, Handler};
 use crate::{doctor, project};
 
-const PACKAGES: VaggaCliOptionSpec = flag(
-    &["--packages"],
-    "Check only the host's packages; exit with code 1 if one is missing",
-);
-const APPARMOR_PROFILE: VaggaCliOptionSpec = flag(
-    &["--apparmor-profile"],
-    "Print an AppArmor profile for this copy of vagga",
-);
+options! {
+    struct Options {
+        /// Check only the host's packages; exit with code 1 if one is missing
+        packages: bool = flag(&["--packages"]),
+        /// Print an AppArmor profile for this copy of vagga
+        apparmor_profile: bool = flag(&["--apparmor-profile"]),
+    }
+}
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "doctor",
     "Check that this host can run vagga, and suggest fixes",
-    BuiltinCommandHandler::Standalone(|globals, parsed| {
-        if parsed.has(APPARMOR_PROFILE.key) {
+    &Handler::Standalone(|globals, options: Options| {
+        if options.apparmor_profile {
             let program = std::env::current_exe().with_action("find vagga's own path")?;
             print(&apparmor::profile(&program)).with_action("print the profile")?;
             return Ok(0);
         }
-        if parsed.has(PACKAGES.key) {
+        if options.packages {
             return Ok(doctor::check_packages());
         }
         let settings = project::user_settings(globals).unwrap_or_default();
@@ -34,5 +35,4 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     }),
 )
 .examples(&["vagga doctor"])
-.flags(&[PACKAGES, APPARMOR_PROFILE])
 .uncommon();

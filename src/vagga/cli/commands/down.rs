@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use common::cli::{PositionalArg, PositionalArgArity};
+use common::cli::{flag, option, options, positional};
 use vagga_base::anonymous_volume::AnonymousVolumeOwner;
 use vagga_base::failure::exit;
 use vagga_project::images::clean;
@@ -14,42 +14,31 @@ use vagga_run::setup::registry::{RegisteredServiceGroup, ServiceGroupRegistry};
 use vagga_run::setup::service_record::{self, COMPOSE_GROUP, ServiceRecord};
 use vagga_run::supervision::control::{ServiceGroupControlRequest, ServiceStatusResponse};
 
-use super::{
-    BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
-    VaggaGlobalOptions, VaggaProject, flag,
-};
+use super::{BuiltinCommand, Handler, VaggaError, VaggaGlobalOptions, VaggaProject};
 use crate::service_selection::{ServiceSelection, is_selected_by_default, report_remaining};
-use crate::table::{RUNNING, TIMEOUT};
+use crate::table::{RUNNING, StopTimeout};
 use crate::{globals, project};
 
-const VOLUMES: VaggaCliOptionSpec = flag(
-    &["-v", "--volumes"],
-    "Also delete the named and anonymous volumes of the services",
-);
-const REMOVE_ORPHANS: VaggaCliOptionSpec = flag(
-    &["--remove-orphans"],
-    "Also remove running one-off commands, and services that have left the configuration",
-)
-.suggest_first(0);
-const REMOVE_IMAGES: VaggaCliOptionSpec = flag(
-    &["--rmi"],
-    "Also remove the images of the services: `all`, or `local` for those without an `image` name",
-)
-.takes("TYPE");
+options! {
+    struct Options {
+        /// Also delete the named and anonymous volumes of the services
+        volumes: bool = flag(&["-v", "--volumes"]),
+        /// Also remove running one-off commands, and services that have left the configuration
+        remove_orphans: bool = flag(&["--remove-orphans"]).suggest_first(0),
+        /// Also remove the images of the services: `all`, or `local` for those without an `image` name
+        remove_images: Option<String> = option(&["--rmi"], "TYPE"),
+        timeout: StopTimeout,
+        /// Service groups or services (default: all groups)
+        names: Vec<String> = positional("name").complete(RUNNING),
+    }
+}
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "down",
     "Remove services with their logs and their files outside volumes",
-    BuiltinCommandHandler::Project(run),
+    &Handler::Project(run),
 )
 .examples(&["vagga down", "vagga down --volumes db"])
-.flags(&[VOLUMES, REMOVE_ORPHANS, REMOVE_IMAGES, TIMEOUT])
-.positionals(&[PositionalArg {
-    name: "name",
-    arity: PositionalArgArity::Rest,
-    help: "Service groups or services (default: all groups)",
-    completion: RUNNING,
-}])
 .uncommon()
 .overridable();
 
@@ -66,24 +55,20 @@ pub fn load_project(globals: &VaggaGlobalOptions) -> Result<VaggaProject, VaggaE
     })
 }
 
-fn run(
-    project: &VaggaProject,
-    globals: &VaggaGlobalOptions,
-    parsed: &ParsedVaggaArgs,
-) -> Result<u8, VaggaError> {
+fn run(project: &VaggaProject, globals: &VaggaGlobalOptions, options: Options) -> Result<u8, VaggaError> {
     let running = RunningServiceGroups::for_project(project)?;
     let groups = Vec::from_iter(running.iter().filter(|group| !group.record.single));
     if groups.is_empty() {
         running.report_other_stacks();
     }
     if project::locate(globals).is_none() {
-        return run_without_config(project, &groups, parsed);
+        return run_without_config(project, &groups, &options);
     }
-    let selection = ServiceSelection::new(project, &parsed.positionals)?;
-    let containers = containers_to_remove(project, &selection, parsed)?;
-    let timeout = globals::seconds(parsed, TIMEOUT)?;
-    let has_names = !parsed.positionals.is_empty();
-    let removes_orphans = globals::removes_orphans(project, parsed.has(REMOVE_ORPHANS.key));
+    let selection = ServiceSelection::new(project, &options.names)?;
+    let containers = containers_to_remove(project, &selection, &options)?;
+    let timeout = options.timeout.duration;
+    let has_names = !options.names.is_empty();
+    let removes_orphans = globals::removes_orphans(project, options.remove_orphans);
     let is_orphan = |service: &str| !project.compose.services.contains_key(service);
     let is_removed = |group: &str, service: &str| {
         selection.contains(group, service)
@@ -102,7 +87,7 @@ fn run(
             None => {}
         }
     }
-    let names_services = parsed.positionals.len() > selection.groups.len();
+    let names_services = options.names.len() > selection.groups.len();
     for group in groups {
         let mut services = Vec::from_iter(group.record.children.keys().cloned());
         services.retain(|service| is_removed(group.name(), service));
@@ -139,7 +124,7 @@ fn run(
         removal::discard_exited_one_offs(project, &running)?;
     }
     let mut named = BTreeSet::new();
-    if parsed.has(VOLUMES.key) {
+    if options.volumes {
         for service in &selection.services {
             named.extend(persistent_volume_names(&project.config, service.config));
         }
@@ -155,17 +140,17 @@ fn run(
         }
     }
     let is_selected = |volume: &str| named.contains(volume) || owners.iter().any(|owner| owner.owns(volume));
-    release_volumes(project, parsed, &is_selected)?;
+    release_volumes(project, &options, &is_selected)?;
     clean::remove_images(project, &containers).map(|()| 0)
 }
 
 /// Without `-v`, anonymous volumes keep their data, but the next start gets new ones.
 fn release_volumes(
     project: &VaggaProject,
-    parsed: &ParsedVaggaArgs,
+    options: &Options,
     is_selected: &dyn Fn(&str) -> bool,
 ) -> Result<(), VaggaError> {
-    match parsed.has(VOLUMES.key) {
+    match options.volumes {
         true => clean::remove_volumes(project, is_selected),
         false => clean::detach_volumes(project, is_selected),
     }
@@ -175,11 +160,10 @@ fn release_volumes(
 fn run_without_config(
     project: &VaggaProject,
     groups: &[&RegisteredServiceGroup],
-    parsed: &ParsedVaggaArgs,
+    options: &Options,
 ) -> Result<u8, VaggaError> {
     let name = groups.first().and_then(|group| group.record.stack.as_ref());
-    let needs_config =
-        parsed.has(VOLUMES.key) || parsed.has(REMOVE_IMAGES.key) || !parsed.positionals.is_empty();
+    let needs_config = options.volumes || options.remove_images.is_some() || !options.names.is_empty();
     if needs_config || groups.iter().any(|group| group.record.stack.as_ref() != name) {
         return Err(
             VaggaError::new("cannot select the services and volumes without a Compose file")
@@ -194,7 +178,7 @@ fn run_without_config(
     }
     let mut owners = Vec::new();
     for group in groups {
-        let _timeout = removal::set_stop_timeout(group, globals::seconds(parsed, TIMEOUT)?);
+        let _timeout = removal::set_stop_timeout(group, options.timeout.duration);
         group.call(&ServiceGroupControlRequest::End)?;
         service_record::discard(&project, &|name| group.record.children.contains_key(name))?;
         let services = group.record.children.keys();
@@ -244,7 +228,7 @@ fn remaining_mounts(
 fn containers_to_remove<'a>(
     project: &VaggaProject,
     selection: &ServiceSelection<'a>,
-    parsed: &ParsedVaggaArgs,
+    options: &Options,
 ) -> Result<BTreeSet<&'a str>, VaggaError> {
     let containers = selection
         .services
@@ -254,7 +238,7 @@ fn containers_to_remove<'a>(
         let service = project.compose.services.get(*name);
         !project.is_ready_made_image(name) && service.is_none_or(|service| service.image.is_none())
     };
-    match parsed.last(REMOVE_IMAGES.key) {
+    match options.remove_images.as_deref() {
         None => Ok(BTreeSet::new()),
         Some("all") => Ok(containers.collect()),
         Some("local") => Ok(containers.filter(is_local).collect()),

@@ -1,23 +1,26 @@
 //! The `vagga dump_config` command, which prints the configuration as JSON.
 
-use super::{
-    BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
-    VaggaGlobalOptions, VaggaProject, flag, output,
-};
+use common::cli::{flag, options};
 
-const PRETTY: VaggaCliOptionSpec = flag(&["--pretty"], "Indent the output");
+use super::{BuiltinCommand, Handler, VaggaError, VaggaGlobalOptions, VaggaProject, output};
+
+options! {
+    struct Options {
+        /// Indent the output
+        pretty: bool = flag(&["--pretty"]),
+    }
+}
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "dump_config",
     "Print the configuration, including mixins, as JSON",
-    BuiltinCommandHandler::Project(run),
+    &Handler::Project(run),
 )
 .examples(&["vagga dump_config --pretty"])
-.flags(&[PRETTY])
 .uncommon();
 
-fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
-    let text = if parsed.has(PRETTY.key) {
+fn run(project: &VaggaProject, _: &VaggaGlobalOptions, options: Options) -> Result<u8, VaggaError> {
+    let text = if options.pretty {
         serde_json::to_string_pretty(&project.config)
     } else {
         serde_json::to_string(&project.config)

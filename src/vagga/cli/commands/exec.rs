@@ -1,109 +1,111 @@
 //! The `vagga exec` command, which runs a program inside a running service or command.
 
-use common::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
-use common::container::overrides::{self, ServiceSettingOverrides};
+use common::application::command_line::{DEPLOYED_SERVICE, ExecOptions};
+use common::cli::{CliOption, PositionalArg, flag, options, positional};
+use common::container::overrides::{OverrideOptions, ServiceSettingOverrides};
 use vagga_run::running_groups::RunningServiceGroups;
 use vagga_run::supervision::container_exec;
 
-use super::{
-    BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
-    VaggaGlobalOptions, VaggaProject, application, flag,
-};
+use super::{BuiltinCommand, Handler, VaggaError, VaggaGlobalOptions, VaggaProject, application};
 use crate::table::RUNNING;
 
-pub const USER: VaggaCliOptionSpec = overrides::user_option(flag(&["-u"], "").key);
-pub const ENV: VaggaCliOptionSpec = overrides::env_option(flag(&["-e"], "").key);
-pub const WORK_DIR: VaggaCliOptionSpec = overrides::work_dir_option(flag(&["-w"], "").key);
-const DETACH: VaggaCliOptionSpec = flag(
-    &["-d", "--detach"],
-    "Run the program in the background, and discard its output",
-);
-pub const STREAMS: VaggaCliOptionSpec = flag(
-    &["-i", "-t", "-T", "--interactive", "--tty", "--no-tty", "--no-TTY"],
-    "Accepted for Docker compatibility; the program always uses your terminal or pipes",
-)
-.suggest_first(3);
+pub const STREAMS: CliOption = flag(&["-i", "-t", "-T", "--interactive", "--tty", "--no-tty", "--no-TTY"])
+    .help("Accepted for Docker compatibility; the program always uses your terminal or pipes")
+    .suggest_first(3);
+pub const ARGS: PositionalArg = positional("args")
+    .help("Arguments for the program, passed unchanged")
+    .command_line();
+
+options! {
+    pub struct ProgramOptions {
+        /// Program to run
+        program: String = positional("command"),
+        args: Vec<String> = ARGS,
+    }
+
+    struct Options {
+        overrides: OverrideOptions,
+        /// Run the program in the background, and discard its output
+        detach: bool = flag(&["-d", "--detach"]),
+        _streams: bool = STREAMS,
+        /// The running command or service: COMMAND, CHILD or GROUP/CHILD
+        service: String = positional("child").complete(RUNNING),
+        program: ProgramOptions,
+    }
+
+    struct RemoteOptions {
+        overrides: OverrideOptions,
+        _streams: bool = STREAMS,
+        service: String = DEPLOYED_SERVICE,
+        program: ProgramOptions,
+    }
+}
+
+impl ProgramOptions {
+    pub fn into_argv(self) -> Vec<String> {
+        [vec![self.program], self.args].concat()
+    }
+}
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "exec",
     "Run a program inside a running service or command, as its user",
-    BuiltinCommandHandler::Project(run),
+    &Handler::Project(run),
 )
 .examples(&[
     "vagga exec web sh",
     "vagga exec run/db psql",
     "vagga exec -u postgres db pg_dump app > dump.sql",
 ])
-.flags(&[USER, ENV, WORK_DIR, DETACH, STREAMS])
-.positionals(&[
-    PositionalArg {
-        name: "child",
-        arity: PositionalArgArity::Required,
-        help: "The running command or service: COMMAND, CHILD or GROUP/CHILD",
-        completion: RUNNING,
-    },
-    PositionalArg {
-        name: "command",
-        arity: PositionalArgArity::Required,
-        help: "Program to run",
-        completion: ShellCompletionKind::Nothing,
-    },
-    PositionalArg {
-        name: "args",
-        arity: PositionalArgArity::Rest,
-        help: "Arguments for the program, passed unchanged",
-        completion: ShellCompletionKind::Nothing,
-    },
-])
-.stop_at_positional()
 .uncommon()
 .overridable();
 
-pub const REMOTE: BuiltinCommand = BuiltinCommand {
-    about: "Run a program in a running instance of a service",
-    handler: BuiltinCommandHandler::Standalone(|globals, parsed| {
-        let options = common::cli::CliOptions::read(&mut parsed.clone()).map_err(VaggaError::new)?;
-        let options: common::application::command_line::ExecOptions = options;
-        application::forward("exec", globals, options)
+pub const REMOTE: BuiltinCommand = BuiltinCommand::new(
+    COMMAND.name,
+    "Run a program in a running instance of a service",
+    &Handler::Standalone(|globals, options: RemoteOptions| {
+        let ProgramOptions { program, args } = options.program;
+        let forwarded = ExecOptions {
+            overrides: options.overrides,
+            service: options.service,
+            program,
+            arguments: args,
+        };
+        application::forward(REMOTE.name, globals, forwarded)
     }),
-    flags: &[USER, ENV, WORK_DIR, STREAMS],
-    examples: &[
-        "vagga exec --on shop web sh",
-        "vagga exec --on shop -u postgres db.0 psql",
-    ],
-    positionals: &[
-        application::DEPLOYED_SERVICE,
-        COMMAND.positionals[1],
-        COMMAND.positionals[2],
-    ],
-    ..COMMAND
-};
+)
+.examples(&[
+    "vagga exec --on shop web sh",
+    "vagga exec --on shop -u postgres db.0 psql",
+])
+.overridable();
 
 /// Returns the values of the options that `exec` shares with `run --service`. A variable without a value gets the one
 /// of the shell, or else of `.env`.
-pub fn overrides(project: &VaggaProject, parsed: &ParsedVaggaArgs) -> ServiceSettingOverrides {
-    let with_value = |text: String| match project.compose.dotenv_values.get(&text) {
-        Some(value) if std::env::var_os(&text).is_none() => format!("{text}={value}"),
-        _ => text,
-    };
-    ServiceSettingOverrides::from_options(
-        parsed.last(USER.key),
-        parsed.last(WORK_DIR.key),
-        parsed.values(ENV.key).into_iter().map(with_value).collect(),
-    )
+pub fn overrides(project: &VaggaProject, mut options: OverrideOptions) -> ServiceSettingOverrides {
+    for text in &mut options.environ {
+        if let Some(value) = project.compose.dotenv_values.get(text)
+            && std::env::var_os(&text).is_none()
+        {
+            *text = format!("{text}={value}");
+        }
+    }
+    options.resolve()
 }
 
-fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
-    let name = parsed.positional(0);
+fn run(project: &VaggaProject, _: &VaggaGlobalOptions, options: Options) -> Result<u8, VaggaError> {
+    let name = &options.service;
     let groups = RunningServiceGroups::for_project(project)?;
     let pid = find_init_pid(&groups, name).or_else(|failure| {
         // As in Compose, a one-off command stands in for a service that is not running.
         let one_off = groups.one_offs_of(name).next().ok_or(failure)?;
         find_init_pid(&groups, one_off.name())
     })?;
-    match parsed.has(DETACH.key) {
-        true => container_exec::run_detached(pid, parsed.positionals_from(1), &overrides(project, parsed)),
-        false => container_exec::run(pid, parsed.positionals_from(1), &overrides(project, parsed)),
+    let argv = options.program.into_argv();
+    let overrides = overrides(project, options.overrides);
+    match options.detach {
+        true => container_exec::run_detached(pid, &argv, &overrides),
+        false => container_exec::run(pid, &argv, &overrides),
     }
 }
 

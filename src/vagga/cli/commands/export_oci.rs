@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use common::cli::{flag, option, options};
 use vagga_base::failure::IoErrorContextExt;
 use vagga_project::images::build;
 use vagga_project::images::oci::export::{OciExportParams, OciLayerCompression};
@@ -9,37 +10,31 @@ use vagga_project::storage::{ImageStartupConfig, metadata};
 use vagga_run::planning::environ::DEFAULT_PATH;
 
 use super::{
-    BuiltinCommand, BuiltinCommandHandler, CONTAINER, ParsedVaggaArgs, ProjectStorage, VaggaCliOptionSpec,
-    VaggaError, VaggaGlobalOptions, VaggaProject, flag, names,
+    BuiltinCommand, CONTAINER, Handler, ProjectStorage, VaggaError, VaggaGlobalOptions, VaggaProject, names,
 };
 
-const OUTPUT: VaggaCliOptionSpec = flag(
-    &["-o", "--output"],
-    "Directory to create, or an archive if the name ends in .tar (default: CONTAINER.oci)",
-)
-.takes("PATH")
-.once();
-const TAG: VaggaCliOptionSpec = flag(&["--tag"], "Image tag (default: the version hash)")
-    .takes("TAG")
-    .once();
-const ZSTD: VaggaCliOptionSpec = flag(&["--zstd"], "Compress layers with zstd instead of gzip");
+options! {
+    struct Options {
+        /// Directory to create, or an archive if the name ends in .tar (default: CONTAINER.oci)
+        output: Option<PathBuf> = option(&["-o", "--output"], "PATH").once(),
+        /// Image tag (default: the version hash)
+        tag: Option<String> = option(&["--tag"], "TAG").once(),
+        /// Compress layers with zstd instead of gzip
+        zstd: bool = flag(&["--zstd"]),
+        container: String = CONTAINER,
+    }
+}
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "export_oci",
     "Export a container's image in OCI format, for Podman, skopeo or Docker",
-    BuiltinCommandHandler::Project(run),
+    &Handler::Project(run),
 )
 .examples(&["vagga export_oci app --output app.tar --tag v1"])
-.flags(&[OUTPUT, TAG, ZSTD])
-.positionals(&[CONTAINER])
 .uncommon();
 
-fn run(
-    project: &VaggaProject,
-    globals: &VaggaGlobalOptions,
-    parsed: &ParsedVaggaArgs,
-) -> Result<u8, VaggaError> {
-    let container = parsed.positional(0);
+fn run(project: &VaggaProject, globals: &VaggaGlobalOptions, options: Options) -> Result<u8, VaggaError> {
+    let container = &options.container;
     names::check_container(&project.config, container)?;
     let storage = ProjectStorage::open(project)?;
     let image = build::ensure_for_export(project, &storage, container, globals.build_mode)?;
@@ -58,21 +53,22 @@ fn run(
         environ.extend(config.environ.clone());
     }
     let version = image.dir.extension().unwrap_or_default().to_string_lossy();
-    let target = parsed.last(OUTPUT.key).map(PathBuf::from);
     let export = OciExportParams {
         startup: ImageStartupConfig::read_with_ports(&project.config, &image)
             .with_path("read the entrypoint metadata of", &image.dir)?,
         image: &image,
         layers: &storage.layers(),
-        tag: parsed.last(TAG.key).unwrap_or(&version),
+        tag: options.tag.as_deref().unwrap_or(&version),
         environ,
         epoch: image.max_mtime(project.settings.source_date_epoch),
-        compression: if parsed.has(ZSTD.key) {
+        compression: if options.zstd {
             OciLayerCompression::Zstd
         } else {
             OciLayerCompression::Gzip
         },
     };
-    let target = target.unwrap_or_else(|| PathBuf::from(format!("{container}.oci")));
+    let target = options
+        .output
+        .unwrap_or_else(|| PathBuf::from(format!("{container}.oci")));
     export.write(&target).map(|()| 0)
 }

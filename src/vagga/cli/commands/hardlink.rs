@@ -1,18 +1,23 @@
 //! The `vagga hardlink` command, which deduplicates files across images.
 
+use common::cli::{flag, options};
 use vagga_project::images::files::dedup;
 
-use super::{BuiltinCommand, BuiltinCommandHandler, ProjectStorage, VaggaCliOptionSpec, flag};
+use super::{BuiltinCommand, Handler, ProjectStorage};
 
-const GLOBAL: VaggaCliOptionSpec = flag(&["--global"], "Include all projects in storage-dir");
+options! {
+    struct Options {
+        /// Include all projects in storage-dir
+        global: bool = flag(&["--global"]),
+    }
+}
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "hardlink",
     "Save disk space by hard-linking identical files across images",
-    BuiltinCommandHandler::Project(|project, _, parsed| {
-        dedup::hardlink(&ProjectStorage::open(project)?, parsed.has(GLOBAL.key))
+    &Handler::Project(|project, _, options: Options| {
+        dedup::hardlink(&ProjectStorage::open(project)?, options.global)
     }),
 )
 .examples(&["vagga hardlink", "vagga hardlink --global"])
-.flags(&[GLOBAL])
 .uncommon();

@@ -1,32 +1,28 @@
 //! The `vagga help` command, which shows the help of a project command or built-in command.
 
 use common::cli::help_screen::FULL_HELP_OPTION;
-use common::cli::{PositionalArg, PositionalArgArity};
+use common::cli::{EarlyExit, flag, options, positional};
 use common::config::problem::sanitize_for_terminal;
 
-use super::{
-    BuiltinCommand, BuiltinCommandHandler, VaggaCliOptionSpec, VaggaError, VaggaGlobalOptions, flag, names,
-    output,
-};
-use crate::parser::VaggaCliParseResult;
+use super::{BuiltinCommand, Handler, VaggaError, VaggaGlobalOptions, names, output};
 use crate::table::COMMANDS;
 use crate::{arguments, dispatch, help, project, resolve};
 
-const ALL: VaggaCliOptionSpec = flag(&["--all"], "List all built-in commands");
+options! {
+    struct Options {
+        /// List all built-in commands
+        all: bool = flag(&["--all"]),
+        /// Name of the command (default: list the commands)
+        name: Option<String> = positional("name").complete(COMMANDS),
+    }
+}
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "help",
     "Show the help of a project command or built-in command",
-    BuiltinCommandHandler::RawArgs(run),
+    &Handler::<Options>::RawArgs(run),
 )
 .examples(&["vagga help test", "vagga help run", "vagga help --all"])
-.flags(&[ALL])
-.positionals(&[PositionalArg {
-    name: "name",
-    arity: PositionalArgArity::Optional,
-    help: "Name of the command (default: list the commands)",
-    completion: COMMANDS,
-}])
 .uncommon();
 
 /// Shows the requested help. `-h` and `--help` are ignored next to a command name, because zsh completion
@@ -34,15 +30,16 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
 fn run(globals: &VaggaGlobalOptions, args: &[String]) -> Result<u8, VaggaError> {
     let is_help = |a: &String| a == "-h" || a == "--help";
     let rest: Vec<String> = args.iter().filter(|a| !is_help(a)).cloned().collect();
-    let parsed = match COMMAND.parse(if rest.is_empty() { args } else { &rest }) {
-        VaggaCliParseResult::Help(text) => return output::out(&text),
-        VaggaCliParseResult::UsageError(text) => return Err(arguments::usage_error(text)),
-        VaggaCliParseResult::Success(parsed) => parsed,
+    let args = if rest.is_empty() { args } else { &rest };
+    let options: Options = match COMMAND.read(args) {
+        Err(EarlyExit::Help) => return output::out(&COMMAND.help(args)),
+        Err(EarlyExit::UsageError(text)) => return Err(arguments::usage_error(text)),
+        Ok(options) => options,
     };
-    if parsed.has(ALL.key) {
+    if options.all {
         return output::out(super::help_sections().trim_start());
     }
-    let Some(name) = parsed.positionals.first() else {
+    let Some(name) = &options.name else {
         if globals.has_plain_name {
             return output::out(&help::first_screen());
         }

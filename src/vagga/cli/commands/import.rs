@@ -1,33 +1,39 @@
 //! The `vagga import` command, which converts a Docker Compose file or a Procfile.
 
-use common::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
+use common::cli::ShellCompletionKind::Files;
+use common::cli::{options, positional};
 use sys::path::ConfinedRootDir;
 use vagga_base::failure::IoErrorContextExt;
 use vagga_project::config::compose::ProjectVariableSource;
 use vagga_project::config::{settings_files, shell_variables};
 use vagga_project::import;
 
-use super::{BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaError, VaggaGlobalOptions};
+use super::{BuiltinCommand, Handler, VaggaError, VaggaGlobalOptions};
 use crate::dispatch;
 use crate::import::{STDOUT, write_or_print};
+
+options! {
+    pub(super) struct Options {
+        stdout: bool = STDOUT,
+        /// Compose files, where later files override earlier ones, or a Procfile (default: search the current
+        /// directory)
+        files: Vec<String> = positional("file").complete(Files),
+    }
+}
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "import",
     "Create vagga.yaml from a Docker Compose file or a Procfile",
-    BuiltinCommandHandler::Standalone(run),
+    &Handler::Standalone(run),
 )
-.examples(&["vagga import", "vagga import --stdout compose.yaml compose.dev.yaml"])
-.flags(&[STDOUT])
-.positionals(&[PositionalArg {
-    name: "file",
-    arity: PositionalArgArity::Rest,
-    help: "Compose files, where later files override earlier ones, or a Procfile (default: search the current directory)",
-    completion: ShellCompletionKind::Files,
-}])
+.examples(&[
+    "vagga import",
+    "vagga import --stdout compose.yaml compose.dev.yaml",
+])
 .uncommon()
 .overridable();
 
-pub(super) fn run(globals: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
+pub(super) fn run(globals: &VaggaGlobalOptions, options: Options) -> Result<u8, VaggaError> {
     let dir = dispatch::current_dir()?;
     let settings = settings_files::read(&dir, &dispatch::env_var)?;
     let mut host = ProjectVariableSource::default().host_inputs(&settings);
@@ -37,10 +43,10 @@ pub(super) fn run(globals: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Res
     let files: Vec<String> = globals
         .compose_files
         .iter()
-        .chain(&parsed.positionals)
+        .chain(&options.files)
         .map(relative)
         .collect();
-    if parsed.has(STDOUT.key) {
+    if options.stdout {
         let root = ConfinedRootDir::open(&dir).with_path("open", &dir)?;
         let decided = shell_variables::load(
             &root,
@@ -51,7 +57,7 @@ pub(super) fn run(globals: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Res
         host.variables.extend(decided.allowed);
     }
     let mut generated = import::import(&dir, &files, host)?;
-    if parsed.has(STDOUT.key) {
+    if options.stdout {
         let compose = &generated.compose;
         for warning in compose.warnings.iter().chain(&compose.copied_values_warning()) {
             log::warn!("{warning}");
@@ -59,5 +65,5 @@ pub(super) fn run(globals: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Res
     } else if !generated.compose.files.is_empty() {
         generated.text = import::referring_config(&files);
     }
-    write_or_print(&dir, &generated, parsed)
+    write_or_print(&dir, &generated, options.stdout)
 }

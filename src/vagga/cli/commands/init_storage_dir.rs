@@ -1,27 +1,24 @@
 //! The `vagga init_storage_dir` command, which assigns the project a named storage directory.
 
-use common::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
+use common::cli::{flag, options, positional};
 use vagga_project::storage;
 
-use super::{BuiltinCommand, BuiltinCommandHandler, VaggaCliOptionSpec, flag};
+use super::{BuiltinCommand, Handler};
 
-const ALLOW_MULTIPLE: VaggaCliOptionSpec = flag(
-    &["--allow-multiple"],
-    "Allow several projects to share the directory",
-);
+options! {
+    struct Options {
+        /// Allow several projects to share the directory
+        allow_multiple: bool = flag(&["--allow-multiple"]),
+        /// Name of the directory, which is created if necessary
+        name: String = positional("name"),
+    }
+}
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "init_storage_dir",
     "Use a named storage directory for the project's images and volumes",
-    BuiltinCommandHandler::Project(|project, _, parsed| {
-        storage::init_storage_dir(project, parsed.positional(0), parsed.has(ALLOW_MULTIPLE.key)).map(|()| 0)
+    &Handler::Project(|project, _, options: Options| {
+        storage::init_storage_dir(project, &options.name, options.allow_multiple).map(|()| 0)
     }),
 )
-.examples(&["vagga init_storage_dir shop"])
-.flags(&[ALLOW_MULTIPLE])
-.positionals(&[PositionalArg {
-    name: "name",
-    arity: PositionalArgArity::Required,
-    help: "Name of the directory, which is created if necessary",
-    completion: ShellCompletionKind::Nothing,
-}]);
+.examples(&["vagga init_storage_dir shop"]);

@@ -1,58 +1,46 @@
 //! The `vagga kill` command, which sends a signal to running services.
 
-use common::cli::{PositionalArg, PositionalArgArity};
+use common::cli::{flag, option, options, positional};
 use sys::process::signal_by_name;
 use vagga_run::running_groups::RunningServiceGroups;
 use vagga_run::setup::service_record::COMPOSE_GROUP;
 use vagga_run::supervision::control::ServiceGroupControlRequest;
 
-use super::{
-    BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
-    VaggaGlobalOptions, VaggaProject, flag, stop,
-};
+use super::{BuiltinCommand, Handler, VaggaError, VaggaGlobalOptions, VaggaProject, stop};
 use crate::globals;
 use crate::service_selection::{RunningSelection, is_selected_by_default, select_running};
 use crate::table::RUNNING;
 
-const REMOVE_ORPHANS: VaggaCliOptionSpec = flag(
-    &["--remove-orphans"],
-    "Include the services that have left the configuration",
-)
-.suggest_first(0);
-const SIGNAL: VaggaCliOptionSpec = flag(
-    &["-s", "--signal"],
-    "Send this signal instead of SIGKILL, and do not wait",
-)
-.takes("SIGNAL")
-.once();
+options! {
+    struct Options {
+        /// Send this signal instead of SIGKILL, and do not wait
+        signal: String = option(&["-s", "--signal"], "SIGNAL").once().default("KILL"),
+        /// Include the services that have left the configuration
+        remove_orphans: bool = flag(&["--remove-orphans"]).suggest_first(0),
+        /// Service groups, services or commands (default: all groups)
+        names: Vec<String> = positional("name").complete(RUNNING),
+    }
+}
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "kill",
     "Kill services and their one-off commands, or send them a signal",
-    BuiltinCommandHandler::Project(run),
+    &Handler::Project(run),
 )
 .examples(&["vagga kill worker", "vagga kill -s HUP proxy"])
 .details("\nUnlike under Compose, `restart` applies afterwards, except after SIGKILL.\n")
-.flags(&[SIGNAL, REMOVE_ORPHANS])
-.positionals(&[PositionalArg {
-    name: "name",
-    arity: PositionalArgArity::Rest,
-    help: "Service groups, services or commands (default: all groups)",
-    completion: RUNNING,
-}])
 .uncommon()
 .overridable();
 
-fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
-    let signal = parsed.last(SIGNAL.key).unwrap_or("KILL");
+fn run(project: &VaggaProject, _: &VaggaGlobalOptions, options: Options) -> Result<u8, VaggaError> {
+    let signal = &options.signal;
     let signal = signal_by_name(&signal.to_ascii_uppercase()).ok_or_else(|| {
         COMMAND.usage_failure(&format!("unknown signal {signal:?}; `kill -l` lists the signals"))
     })?;
     let groups = RunningServiceGroups::for_project(project)?;
-    let names = &parsed.positionals;
+    let names = &options.names;
     let mut selections = select_running(project, &groups, names)?;
-    let includes_orphans =
-        names.is_empty() && globals::removes_orphans(project, parsed.has(REMOVE_ORPHANS.key));
+    let includes_orphans = names.is_empty() && globals::removes_orphans(project, options.remove_orphans);
     for selection in selections.iter_mut().filter(|_| includes_orphans) {
         let members = selection.group.record.children.keys();
         selection.services.extend(

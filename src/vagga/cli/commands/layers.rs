@@ -2,32 +2,33 @@
 
 use std::io;
 
-use common::cli::{PositionalArg, PositionalArgArity};
+use common::cli::{flag, options};
 use vagga_project::images::layers;
 
 use super::{
-    BuiltinCommand, BuiltinCommandHandler, CONTAINER, ParsedVaggaArgs, ProjectStorage, VaggaCliOptionSpec,
-    VaggaError, VaggaGlobalOptions, VaggaProject, flag, names, output,
+    BuiltinCommand, CONTAINER, Handler, ProjectStorage, VaggaError, VaggaGlobalOptions, VaggaProject, names,
+    output,
 };
 
-const JSON: VaggaCliOptionSpec = flag(&["--json"], "Print JSON");
+options! {
+    struct Options {
+        /// Print JSON
+        json: bool = flag(&["--json"]),
+        /// List only layers that were built for this container or that its images use
+        container: Option<String> = CONTAINER,
+    }
+}
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "layers",
     "List cached build layers with their size and last use",
-    BuiltinCommandHandler::Project(run),
+    &Handler::Project(run),
 )
 .examples(&["vagga layers", "vagga layers --json app"])
-.flags(&[JSON])
-.positionals(&[PositionalArg {
-    arity: PositionalArgArity::Optional,
-    help: "List only layers that were built for this container or that its images use",
-    ..CONTAINER
-}])
 .uncommon();
 
-fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
-    let container = parsed.positionals.first();
+fn run(project: &VaggaProject, _: &VaggaGlobalOptions, options: Options) -> Result<u8, VaggaError> {
+    let container = options.container.as_ref();
     if let Some(name) = container {
         names::check_container(&project.config, name)?;
     }
@@ -44,7 +45,7 @@ fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs)
             layer.container == *name || layer.images.iter().any(belongs_to_container)
         })
     });
-    if parsed.has(JSON.key) {
+    if options.json {
         let text = serde_json::to_string_pretty(&all).map_err(|e| fail(e.into()))?;
         output::out(&(text + "\n"))
     } else {

@@ -4,9 +4,10 @@ use std::io::{self, IsTerminal};
 use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
 
+use common::application::command_line::LogLineOptions;
 use common::cli::log_period::LogPeriod;
 use common::cli::output::print_colored;
-use common::cli::{PositionalArg, PositionalArgArity};
+use common::cli::{flag, options, positional};
 use sys::calendar::UtcDateTime;
 use sys::poll;
 use sys::time::UnixTime;
@@ -19,50 +20,24 @@ use vagga_run::supervision::control::{self, ServiceGroupControlRequest};
 use vagga_run::supervision::line_prefix::ServiceLinePrefixer;
 use vagga_run::supervision::log::{ServiceGroupLog, ServiceLogLine, ServiceLogQuery};
 
-use super::{
-    BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
-    VaggaGlobalOptions, VaggaProject, flag,
-};
+use super::{BuiltinCommand, Handler, VaggaError, VaggaGlobalOptions, VaggaProject};
 use crate::table::RUNNING;
 
-const FOLLOW: VaggaCliOptionSpec = flag(&["-f", "--follow"], "Keep printing new output");
-const TAIL: VaggaCliOptionSpec = flag(
-    &["-n", "--tail"],
-    "Show only the last NUMBER lines of each service, or `all`",
-)
-.takes("NUMBER")
-.once();
-const SINCE: VaggaCliOptionSpec = flag(
-    &["--since"],
-    "Show the lines since this time, such as 10m, 2h, 2026-12-24 or 2026-12-24T18:00:00Z",
-)
-.takes("TIME")
-.once();
-const UNTIL: VaggaCliOptionSpec = flag(
-    &["--until"],
-    "Show the lines up to this time, in the same forms as --since",
-)
-.takes("TIME")
-.once();
-const TIMESTAMPS: VaggaCliOptionSpec = flag(&["-t", "--timestamps"], "Show the time of each line, in UTC");
-const NO_PREFIX: VaggaCliOptionSpec = flag(&["--no-log-prefix"], "Omit the prefix of each line");
-const NO_COLOR: VaggaCliOptionSpec = flag(&["--no-color"], "Do not color the prefixes");
+options! {
+    struct Options {
+        lines: LogLineOptions,
+        /// Do not color the prefixes
+        no_color: bool = flag(&["--no-color"]),
+        /// Service groups or services (default: all)
+        names: Vec<String> = positional("name").complete(RUNNING),
+    }
+}
 
-pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
-    "logs",
-    "Show the output of services",
-    BuiltinCommandHandler::Project(run),
-)
-.examples(&["vagga logs", "vagga logs --follow --tail 20 web"])
-.flags(&[FOLLOW, TAIL, SINCE, UNTIL, TIMESTAMPS, NO_PREFIX, NO_COLOR])
-.positionals(&[PositionalArg {
-    name: "name",
-    arity: PositionalArgArity::Rest,
-    help: "Service groups or services (default: all)",
-    completion: RUNNING,
-}])
-.uncommon()
-.overridable();
+pub const COMMAND: BuiltinCommand =
+    BuiltinCommand::new("logs", "Show the output of services", &Handler::Project(run))
+        .examples(&["vagga logs", "vagga logs --follow --tail 20 web"])
+        .uncommon()
+        .overridable();
 
 /// A pending log request to one running service group.
 struct PendingLogRequest<'a> {
@@ -72,21 +47,26 @@ struct PendingLogRequest<'a> {
     connection: UnixStream,
 }
 
-fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
-    let last = parsed.last(TAIL.key).filter(|text| *text != "all").map(|text| {
-        let invalid_value =
-            |_| COMMAND.usage_failure(&format!("Invalid value {text:?}: expected a number of lines"));
-        text.parse::<usize>().map_err(invalid_value)
-    });
+fn run(project: &VaggaProject, _: &VaggaGlobalOptions, options: Options) -> Result<u8, VaggaError> {
+    let last = options
+        .lines
+        .tail
+        .as_deref()
+        .filter(|text| *text != "all")
+        .map(|text| {
+            let invalid_value =
+                |_| COMMAND.usage_failure(&format!("Invalid value {text:?}: expected a number of lines"));
+            text.parse::<usize>().map_err(invalid_value)
+        });
     let last = last.transpose()?;
     let period = LogPeriod::parse(
-        parsed.last(SINCE.key),
-        parsed.last(UNTIL.key),
-        parsed.has(FOLLOW.key),
+        options.lines.since.as_deref(),
+        options.lines.until.as_deref(),
+        options.lines.follow,
     );
     let period = period.map_err(|message| COMMAND.usage_failure(&message))?;
     let groups = RunningServiceGroups::for_project(project)?;
-    let (records, running_names) = stopped_services(project, &groups, &parsed.positionals)?;
+    let (records, running_names) = stopped_services(project, &groups, &options.names)?;
     if let (Some(name), None, true) = (
         running_names.first(),
         groups.iter().next(),
@@ -95,7 +75,7 @@ fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs)
     {
         crate::one_off::find_service(project, name)?;
     }
-    let needs_groups = if parsed.positionals.is_empty() {
+    let needs_groups = if options.names.is_empty() {
         groups.has_group() || records.is_empty() && !has_compose_services(project, &groups)
     } else {
         !running_names.is_empty()
@@ -119,7 +99,7 @@ fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs)
         };
         sources.extend(send_log_request(group, query)?);
     }
-    let mut printer = ServiceLogPrinter::new(&sources, &records, parsed, period);
+    let mut printer = ServiceLogPrinter::new(&sources, &records, &options, period);
     let stored = ServiceGroupLog::of_records(&records).with_action("open the logs")?;
     let mut query = first_query;
     while let lines @ [.., last] = &stored.lines(&query).with_action("read the logs")?[..] {
@@ -153,7 +133,7 @@ fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs)
                 return Ok(0);
             }
             let after = response.lines.last().map(|line| line.number);
-            let wait = after.is_none() && parsed.has(FOLLOW.key);
+            let wait = after.is_none() && options.lines.follow;
             if after.is_some() || wait {
                 let after = after.unwrap_or(query.after);
                 let is_past_tail = response
@@ -262,7 +242,7 @@ impl ServiceLogPrinter {
     fn new(
         sources: &[PendingLogRequest<'_>],
         records: &[ServiceRecord],
-        parsed: &ParsedVaggaArgs,
+        options: &Options,
         period: LogPeriod,
     ) -> ServiceLogPrinter {
         let has_multiple_groups = sources.len() > 1;
@@ -276,9 +256,9 @@ impl ServiceLogPrinter {
         }
         let names: Vec<&str> = labels.iter().map(String::as_str).collect();
         ServiceLogPrinter {
-            names: ServiceLinePrefixer::new(&names, io::stdout().is_terminal() && !parsed.has(NO_COLOR.key)),
-            has_prefixes: !parsed.has(NO_PREFIX.key),
-            has_timestamps: parsed.has(TIMESTAMPS.key),
+            names: ServiceLinePrefixer::new(&names, io::stdout().is_terminal() && !options.no_color),
+            has_prefixes: !options.lines.no_prefix,
+            has_timestamps: options.lines.timestamps,
             period,
             labels,
             has_multiple_groups,

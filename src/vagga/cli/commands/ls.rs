@@ -3,26 +3,29 @@
 use std::collections::BTreeMap;
 
 use common::cli::columns::table;
+use common::cli::{flag, options};
 use common::config::problem::sanitize_for_terminal;
 use vagga_project::images::clean::deleted_checkouts;
 use vagga_project::storage::StorageDir;
 use vagga_run::user_groups::{self, UserServiceGroup};
 
-use super::application::JSON;
-use super::{
-    BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
-    VaggaGlobalOptions, flag, output,
-};
+use super::{BuiltinCommand, Handler, VaggaError, VaggaGlobalOptions, output};
+use crate::table::JSON;
 
-const QUIET: VaggaCliOptionSpec = flag(&["-q", "--quiet"], "Print only the names");
+options! {
+    struct Options {
+        json: bool = JSON,
+        /// Print only the names
+        quiet: bool = flag(&["-q", "--quiet"]),
+    }
+}
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "ls",
     "List your running stacks, and the data of deleted checkouts",
-    BuiltinCommandHandler::Standalone(run),
+    &Handler::Standalone(run),
 )
 .examples(&["vagga ls", "vagga ls --json"])
-.flags(&[JSON, QUIET])
 .uncommon()
 .overridable();
 
@@ -40,7 +43,7 @@ struct StackRow {
     files: Vec<String>,
 }
 
-fn run(globals: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
+fn run(globals: &VaggaGlobalOptions, options: Options) -> Result<u8, VaggaError> {
     let mut stacks = BTreeMap::new();
     for UserServiceGroup { group, directory } in user_groups::list() {
         let record = &group.record;
@@ -61,9 +64,9 @@ fn run(globals: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Result<u8, Vag
         row.running.extend(running.map(|status| status.name));
     }
     let rows = Vec::from_iter(stacks.into_values());
-    let text = if parsed.has(JSON.key) {
+    let text = if options.json {
         format!("{:#}\n", serde_json::json!(rows))
-    } else if parsed.has(QUIET.key) {
+    } else if options.quiet {
         rows.into_iter().map(|row| row.name + "\n").collect()
     } else if rows.is_empty() {
         output::err("vagga: no stacks are running\n");

@@ -1,26 +1,28 @@
 //! The `vagga man` command, which prints a man page.
 
-use common::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
+use common::cli::ShellCompletionKind::Words;
+use common::cli::{options, positional};
 
-use super::{BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaError, output};
+use super::{BuiltinCommand, Handler, VaggaError, output};
 use crate::{manual, manual_config};
+
+options! {
+    struct Options {
+        /// vagga (the default) or vagga.yaml
+        page: Option<String> = positional("page").complete(Words(&["vagga", "vagga.yaml"])),
+    }
+}
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "man",
     "Print a manual page in roff format",
-    BuiltinCommandHandler::Standalone(|_, parsed| run(parsed)),
+    &Handler::Standalone(|_, options| run(options)),
 )
 .examples(&["vagga man | man -l -", "vagga man vagga.yaml | man -l -"])
-.positionals(&[PositionalArg {
-    name: "page",
-    arity: PositionalArgArity::Optional,
-    help: "vagga (the default) or vagga.yaml",
-    completion: ShellCompletionKind::Words(&["vagga", "vagga.yaml"]),
-}])
 .uncommon();
 
-fn run(parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
-    match parsed.positional(0) {
+fn run(options: Options) -> Result<u8, VaggaError> {
+    match options.page.as_deref().unwrap_or_default() {
         "" | "vagga" => output::out(&manual::page()),
         "vagga.yaml" => output::out(&manual_config::page()),
         other => {

@@ -3,7 +3,7 @@
 //! To add a command, create its file, declare the module here and add it to [`ALL`] and `HELP_SECTIONS`. The
 //! parser, help, shell completion, man page and listings are generated from these tables.
 
-use common::cli::{PositionalArg, PositionalArgArity, help_section};
+use common::cli::{PositionalArg, help_section, positional};
 
 use super::table::CONTAINERS;
 
@@ -13,9 +13,7 @@ use vagga_base::options::VaggaGlobalOptions;
 use vagga_project::config::VaggaProject;
 use vagga_project::storage::ProjectStorage;
 
-use super::builtin::{BuiltinCommand, BuiltinCommandHandler, Handler};
-use super::parser::ParsedVaggaArgs;
-use super::table::{VaggaCliOptionSpec, flag};
+use super::builtin::{BuiltinCommand, Handler};
 use super::{names, output};
 
 pub mod application;
@@ -242,12 +240,9 @@ pub fn help_sections() -> String {
 }
 
 /// The container name argument that many commands share.
-const CONTAINER: PositionalArg = PositionalArg {
-    name: "container",
-    arity: PositionalArgArity::Required,
-    help: "Name of the container",
-    completion: CONTAINERS,
-};
+const CONTAINER: PositionalArg = positional("container")
+    .help("Name of the container")
+    .complete(CONTAINERS);
 
 /// Returns true if the first argument requests the help. Used by commands that parse their own arguments.
 pub fn is_help_request(args: &[String]) -> bool {
@@ -257,7 +252,6 @@ pub fn is_help_request(args: &[String]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::super::parser::VaggaCliParseResult;
     use super::*;
 
     #[test]
@@ -268,12 +262,7 @@ mod tests {
                 .lines()
                 .filter(|line| line.strip_prefix("  ").and_then(|row| row.split(' ').next()) == Some(b.name));
             assert_eq!(rows.count(), 1, "{}", b.name);
-            let help = b.parse(&["--help".to_string()]);
-            assert!(
-                matches!(help, VaggaCliParseResult::Help(text) if text.contains("\nExamples:\n  vagga ")),
-                "{}",
-                b.name
-            );
+            assert!(b.help(&[]).contains("\nExamples:\n  vagga "), "{}", b.name);
         }
         assert!(all.starts_with("\nCommands for everyday use:\n  init "));
         assert!(all.contains("\n  pack_image            Write a container's image as a tar archive\n"));
@@ -304,10 +293,7 @@ mod tests {
                     [&words[0], words[1].trim_start_matches('_')],
                     ["vagga", builtin.name]
                 );
-                assert!(
-                    matches!(builtin.parse(&words[2..]), VaggaCliParseResult::Success(_)),
-                    "{example}"
-                );
+                assert!(builtin.read::<()>(&words[2..]).is_ok(), "{example}");
             }
         }
     }

@@ -3,8 +3,9 @@
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, IsTerminal};
 use std::os::fd::AsFd;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
+use common::cli::{flag, option, options};
 use sys::fs::FileLock;
 use vagga_base::failure::exit;
 use vagga_base::options::ContainerRebuildPolicy;
@@ -13,68 +14,68 @@ use vagga_project::images::files::pack::{PackedImageCompression, pack};
 use vagga_project::storage::ContainerImage;
 
 use super::{
-    BuiltinCommand, BuiltinCommandHandler, CONTAINER, ParsedVaggaArgs, ProjectStorage, VaggaCliOptionSpec,
-    VaggaError, VaggaGlobalOptions, VaggaProject, flag, names,
+    BuiltinCommand, CONTAINER, Handler, ProjectStorage, VaggaError, VaggaGlobalOptions, VaggaProject, names,
 };
 use crate::globals;
-use crate::table::{NO_BUILD, NO_IMAGE_DOWNLOAD, NO_VERSION_CHECK};
+use crate::table::BuildMode;
 
-const FILE: VaggaCliOptionSpec = flag(&["-f", "--file"], "Write the archive to a file instead of stdout")
-    .takes("FILE")
-    .once();
-const GZIP: VaggaCliOptionSpec = flag(&["-z", "--gzip"], "Compress with gzip");
-const BZIP2: VaggaCliOptionSpec = flag(&["-j", "--bzip2"], "Compress with bzip2");
-const XZ: VaggaCliOptionSpec = flag(&["-J", "--xz"], "Compress with xz");
-const ZSTD: VaggaCliOptionSpec = flag(&["--zstd"], "Compress with zstd");
+options! {
+    struct Options {
+        /// Write the archive to a file instead of stdout
+        file: Option<PathBuf> = option(&["-f", "--file"], "FILE").once(),
+        compression: Option<Compression>,
+        build_mode: Option<BuildMode>,
+        container: String = CONTAINER,
+    }
+}
 
-const COMPRESSIONS: &[(VaggaCliOptionSpec, PackedImageCompression)] = &[
-    (GZIP, PackedImageCompression::Gzip),
-    (BZIP2, PackedImageCompression::Bzip2),
-    (XZ, PackedImageCompression::Xz),
-    (ZSTD, PackedImageCompression::Zstd),
-];
+options! {
+    enum Compression {
+        /// Compress with gzip
+        Gzip = flag(&["-z", "--gzip"]),
+        /// Compress with bzip2
+        Bzip2 = flag(&["-j", "--bzip2"]),
+        /// Compress with xz
+        Xz = flag(&["-J", "--xz"]),
+        /// Compress with zstd
+        Zstd = flag(&["--zstd"]),
+    }
+}
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "pack_image",
     "Write a container's image as a tar archive",
-    BuiltinCommandHandler::Project(run),
+    &Handler::Project(run),
 )
-.examples(&["vagga pack_image --zstd --file app.tar.zst app"])
-.flags(&[
-    FILE,
-    GZIP,
-    BZIP2,
-    XZ,
-    ZSTD,
-    NO_IMAGE_DOWNLOAD,
-    NO_BUILD,
-    NO_VERSION_CHECK,
-])
-.positionals(&[CONTAINER]);
+.examples(&["vagga pack_image --zstd --file app.tar.zst app"]);
 
-fn run(
-    project: &VaggaProject,
-    globals: &VaggaGlobalOptions,
-    parsed: &ParsedVaggaArgs,
-) -> Result<u8, VaggaError> {
-    let file = parsed.last(FILE.key);
-    if file.is_none() && io::stdout().is_terminal() {
+fn run(project: &VaggaProject, globals: &VaggaGlobalOptions, options: Options) -> Result<u8, VaggaError> {
+    if options.file.is_none() && io::stdout().is_terminal() {
         return Err(
             VaggaError::new("pack_image: cannot write the archive to a terminal")
                 .with_exit(exit::USAGE)
                 .with_hint("name a file with --file, or redirect stdout"),
         );
     }
-    let compression = compression(parsed);
-    let container = parsed.positional(0);
-    let (image, _image_guard) =
-        image_to_pack(project, &globals::with_build_mode(globals, parsed), container)?;
+    let compression = match options.compression {
+        None => PackedImageCompression::None,
+        Some(Compression::Gzip) => PackedImageCompression::Gzip,
+        Some(Compression::Bzip2) => PackedImageCompression::Bzip2,
+        Some(Compression::Xz) => PackedImageCompression::Xz,
+        Some(Compression::Zstd) => PackedImageCompression::Zstd,
+    };
+    let container = &options.container;
+    let (image, _image_guard) = image_to_pack(
+        project,
+        &globals::with_build_mode(globals, options.build_mode),
+        container,
+    )?;
     if compression != PackedImageCompression::None {
         common::report!("Packing and compressing the image of {container}, this may take a while...");
     }
     let epoch = image.max_mtime(project.settings.source_date_epoch);
-    match file {
-        Some(path) => write_atomically(Path::new(path), |out| pack(&image, compression, epoch, out))?,
+    match &options.file {
+        Some(path) => write_atomically(path, |out| pack(&image, compression, epoch, out))?,
         None => {
             let out = io::stdout().as_fd().try_clone_to_owned();
             let out = out.map_err(|e| VaggaError::new(format!("cannot use stdout: {e}")))?;
@@ -82,16 +83,6 @@ fn run(
         }
     }
     Ok(0)
-}
-
-/// Returns the compression selected by the last compression flag.
-fn compression(parsed: &ParsedVaggaArgs) -> PackedImageCompression {
-    let find_flag = |key| COMPRESSIONS.iter().find(|(flag, _)| flag.key == key);
-    let mut options = parsed.options.iter().rev();
-    options
-        .find_map(|(key, _)| find_flag(*key))
-        .map(|(_, c)| *c)
-        .unwrap_or_default()
 }
 
 /// Returns the image to pack, together with a lock that prevents its removal.

@@ -1,48 +1,40 @@
 //! The `vagga port` command, which prints the host address of a published port.
 
-use common::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
+use common::cli::{option, options, positional};
 use vagga_run::running_groups::RunningServiceGroups;
 
-use super::{
-    BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
-    VaggaGlobalOptions, VaggaProject, flag, output,
-};
+use super::{BuiltinCommand, Handler, VaggaError, VaggaGlobalOptions, VaggaProject, output};
 use crate::table::SERVICES;
 
-const PROTOCOL: VaggaCliOptionSpec = flag(&["--protocol"], "`tcp` (the default) or `udp`").takes("PROTOCOL");
+options! {
+    struct Options {
+        /// `tcp` (the default) or `udp`
+        protocol: String = option(&["--protocol"], "PROTOCOL").default("tcp"),
+        /// A running service
+        service: String = positional("service").complete(SERVICES),
+        /// Port inside the container
+        port: u16 = positional("port")
+            => |text| text.parse().map_err(|_| format!("invalid port {text:?}; write a number such as 80")),
+    }
+}
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "port",
     "Print the host address of a service's published port",
-    BuiltinCommandHandler::Project(run),
+    &Handler::Project(run),
 )
 .examples(&["vagga port web 80"])
-.flags(&[PROTOCOL])
-.positionals(&[
-    PositionalArg {
-        name: "service",
-        arity: PositionalArgArity::Required,
-        help: "A running service",
-        completion: SERVICES,
-    },
-    PositionalArg {
-        name: "port",
-        arity: PositionalArgArity::Required,
-        help: "Port inside the container",
-        completion: ShellCompletionKind::Nothing,
-    },
-])
 .uncommon()
 .overridable();
 
-fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
-    let name = parsed.positional(0);
-    let port = parsed.positional(1);
-    let port: u16 = port
-        .parse()
-        .map_err(|_| COMMAND.usage_failure(&format!("invalid port {port:?}; write a number such as 80")))?;
+fn run(project: &VaggaProject, _: &VaggaGlobalOptions, options: Options) -> Result<u8, VaggaError> {
+    let Options {
+        protocol,
+        service: name,
+        port,
+    } = options;
     let groups = RunningServiceGroups::for_project(project)?;
-    for target in groups.targets(&[name.into()])? {
+    for target in groups.targets(std::slice::from_ref(&name))? {
         let Some(service) = target
             .child
             .and_then(|child| target.group.record.children.get(child))
@@ -53,7 +45,7 @@ fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs)
             return Err(VaggaError::new(format!("service {name:?} is not running"))
                 .with_hint(format!("start it with `vagga restart {name}`")));
         };
-        let addresses = match parsed.last(PROTOCOL.key).unwrap_or("tcp") {
+        let addresses = match protocol.as_str() {
             "tcp" => service.published_addresses(&status.moved_ports).collect(),
             "udp" => service.udp_ports.clone(),
             other => {

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
 use common::cli::columns::table;
-use common::cli::{PositionalArg, PositionalArgArity};
+use common::cli::{PositionalArg, flag, option, options, positional};
 use common::config::problem::sanitize_for_terminal;
 use sys::proc::{ProcPidStatFields, ProcfsReader};
 use sys::time::UnixTime;
@@ -16,52 +16,46 @@ use vagga_run::setup::registry::RegisteredServiceGroup;
 use vagga_run::setup::service_record::{COMPOSE_GROUP, ServiceRecord};
 use vagga_run::supervision::control::ServiceStatusResponse;
 
-use super::application::JSON;
 use super::{
-    BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, ProjectStorage, VaggaCliOptionSpec, VaggaError,
-    VaggaGlobalOptions, VaggaProject, flag, names, output, ps_format,
+    BuiltinCommand, Handler, ProjectStorage, VaggaError, VaggaGlobalOptions, VaggaProject, names, output,
+    ps_format,
 };
-use crate::table::{RUNNING, ignored_flag};
+use crate::table::{JSON, RUNNING, ignored};
 
-const QUIET: VaggaCliOptionSpec = flag(
-    &["-q", "--quiet"],
-    "Print only GROUP/SERVICE for each running service",
-);
-const SERVICES: VaggaCliOptionSpec = flag(&["--services"], "Print only the name of each running service");
-const ALL: VaggaCliOptionSpec = flag(
-    &["-a", "--all"],
-    "Include one-off commands, and all stopped services",
-);
-const FORMAT: VaggaCliOptionSpec = flag(
-    &["--format"],
-    "Print Compose's fields: `json`, or a template such as '{{.Service}} {{.State}}'",
-)
-.takes("FORMAT");
-const STATUS: VaggaCliOptionSpec = flag(
-    &["--status"],
-    "List only the services that are `created`, `running`, `restarting` or `exited`",
-)
-.takes("STATE");
-const FILTER: VaggaCliOptionSpec = flag(&["--filter"], "The same as --status").takes("status=STATE");
+pub(super) const NAMES: PositionalArg = positional("name")
+    .help("Service groups, services or commands (default: all)")
+    .complete(RUNNING);
 
-pub(super) const NAMES: PositionalArg = PositionalArg {
-    name: "name",
-    arity: PositionalArgArity::Rest,
-    help: "Service groups, services or commands (default: all)",
-    completion: RUNNING,
-};
+options! {
+    struct Options {
+        json: bool = JSON,
+        /// Print only GROUP/SERVICE for each running service
+        quiet: bool = flag(&["-q", "--quiet"]),
+        /// Print only the name of each running service
+        services: bool = flag(&["--services"]),
+        /// Include one-off commands, and all stopped services
+        all: bool = flag(&["-a", "--all"]),
+        /// Print Compose's fields: `json`, or a template such as '{{.Service}} {{.State}}'
+        format: Option<String> = option(&["--format"], "FORMAT"),
+        /// List only the services that are `created`, `running`, `restarting` or `exited`
+        states: Vec<String> = option(&["--status"], "STATE") => parse_state,
+        /// The same as --status
+        filters: Vec<String> = option(&["--filter"], "status=STATE")
+            => |text| parse_state(text.strip_prefix("status=").ok_or("--filter supports only status=STATE")?),
+        _no_trunc: bool = ignored(flag(&["--no-trunc"])),
+        names: Vec<String> = NAMES,
+    }
+}
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "ps",
     "List running commands and services with their state and ports",
-    BuiltinCommandHandler::Project(run),
+    &Handler::Project(run),
 )
 .examples(&["vagga ps", "vagga ps --json", "vagga ps -q db"])
 .details(
     "\nUnlike in Compose, the table lists stopped services while others run, and the\nfield Name has the name that vagga's commands accept.\n",
 )
-.flags(&[JSON, QUIET, SERVICES, ALL, FORMAT, STATUS, FILTER, ignored_flag(&["--no-trunc"])])
-.positionals(&[NAMES])
 .uncommon()
 .overridable();
 
@@ -100,37 +94,32 @@ pub(super) struct PortRow {
     pub protocol: Option<&'static str>,
 }
 
-fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
-    if [JSON, QUIET, SERVICES]
-        .iter()
-        .filter(|option| parsed.has(option.key))
-        .count()
-        > 1
-    {
+fn run(project: &VaggaProject, _: &VaggaGlobalOptions, options: Options) -> Result<u8, VaggaError> {
+    if u8::from(options.json) + u8::from(options.quiet) + u8::from(options.services) > 1 {
         return Err(COMMAND.usage_failure("use only one of --json, --quiet and --services"));
     }
-    let states = requested_states(parsed)?;
-    let includes_stopped = parsed.has(ALL.key) || !states.is_empty();
-    let (mut rows, first_failure) = list(project, &parsed.positionals, includes_stopped)?;
+    let states = [options.states, options.filters].concat();
+    let includes_stopped = options.all || !states.is_empty();
+    let (mut rows, first_failure) = list(project, &options.names, includes_stopped)?;
     rows.retain(|row| states.is_empty() || states.iter().any(|state| state == row.compose_state));
     let mut notes = String::new();
-    let text = if parsed.has(JSON.key) {
+    let text = if options.json {
         format!("{:#}\n", serde_json::json!(rows))
-    } else if parsed.has(QUIET.key) || parsed.has(SERVICES.key) {
+    } else if options.quiet || options.services {
         rows.retain(|row| row.pid.is_some() || includes_stopped && !row.is_unselected);
         let line = |row: &ProcessRow| {
             let service = row.service.clone()?;
-            Some(if parsed.has(QUIET.key) { row.id() } else { service } + "\n")
+            Some(if options.quiet { row.id() } else { service } + "\n")
         };
         BTreeSet::from_iter(rows.iter().filter_map(line))
             .into_iter()
             .collect()
-    } else if let Some(format) = parsed.last(FORMAT.key).filter(|format| *format != "table") {
+    } else if let Some(format) = options.format.as_deref().filter(|format| *format != "table") {
         rows.retain(|row| {
             ["running", "restarting"].contains(&row.compose_state) || includes_stopped && !row.is_unselected
         });
         ps_format::render(project, &rows, format).map_err(|text| COMMAND.usage_failure(&text))?
-    } else if rows.is_empty() && parsed.positionals.is_empty() && states.is_empty() {
+    } else if rows.is_empty() && options.names.is_empty() && states.is_empty() {
         let groups = RunningServiceGroups::for_project(project)?;
         if groups.iter().next().is_some() {
             output::err("vagga: only one-off commands are running; `vagga ps -a` lists them\n");
@@ -158,25 +147,13 @@ fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs)
     first_failure.map_or(Ok(status), Err)
 }
 
-fn requested_states(parsed: &ParsedVaggaArgs) -> Result<Vec<String>, VaggaError> {
-    let mut states = parsed.values(STATUS.key);
-    for filter in parsed.values(FILTER.key) {
-        let state = filter.strip_prefix("status=");
-        states.push(
-            state
-                .ok_or_else(|| COMMAND.usage_failure("--filter supports only status=STATE"))?
-                .into(),
-        );
-    }
-    match states
-        .iter()
-        .find(|state| !ps_format::STATES.contains(&state.as_str()))
-    {
-        Some(state) => Err(COMMAND.usage_failure(&format!(
+fn parse_state(state: &str) -> Result<String, String> {
+    if !ps_format::STATES.contains(&state) {
+        return Err(format!(
             "unknown state {state:?}; use created, running, restarting or exited"
-        ))),
-        None => Ok(states),
+        ));
     }
+    Ok(state.into())
 }
 
 /// Returns the rows that `names` selects, and the error of the first unreachable service group.

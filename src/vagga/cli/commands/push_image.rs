@@ -1,5 +1,6 @@
 //! The `vagga push_image` command, which uploads an image with the user's push script.
 
+use common::cli::options;
 use vagga_base::ids;
 use vagga_base::options::ContainerRebuildPolicy;
 use vagga_project::images::files::push;
@@ -8,29 +9,29 @@ use vagga_project::storage::ContainerImage;
 
 use super::pack_image::image_to_pack;
 use super::{
-    BuiltinCommand, BuiltinCommandHandler, CONTAINER, ParsedVaggaArgs, ProjectStorage, VaggaError,
-    VaggaGlobalOptions, VaggaProject,
+    BuiltinCommand, CONTAINER, Handler, ProjectStorage, VaggaError, VaggaGlobalOptions, VaggaProject,
 };
 use crate::globals;
-use crate::table::{NO_BUILD, NO_IMAGE_DOWNLOAD, NO_VERSION_CHECK};
+use crate::table::BuildMode;
+
+options! {
+    struct Options {
+        build_mode: Option<BuildMode>,
+        container: String = CONTAINER,
+    }
+}
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "push_image",
     "Upload a container's image using the push-image-script setting",
-    BuiltinCommandHandler::Project(run),
+    &Handler::Project(run),
 )
-.examples(&["vagga push_image app"])
-.flags(&[NO_IMAGE_DOWNLOAD, NO_BUILD, NO_VERSION_CHECK])
-.positionals(&[CONTAINER]);
+.examples(&["vagga push_image app"]);
 
-fn run(
-    project: &VaggaProject,
-    globals: &VaggaGlobalOptions,
-    parsed: &ParsedVaggaArgs,
-) -> Result<u8, VaggaError> {
+fn run(project: &VaggaProject, globals: &VaggaGlobalOptions, options: Options) -> Result<u8, VaggaError> {
     let script = push::require_script(project.settings.push_image_script.as_deref())?;
-    let globals = globals::with_build_mode(globals, parsed);
-    let container = parsed.positional(0);
+    let globals = globals::with_build_mode(globals, options.build_mode);
+    let container = &options.container;
     let (image, _image_guard) = image_to_pack(project, &globals, container)?;
     check_is_current(project, &globals, container, &image)?;
     push::push(

@@ -1,6 +1,6 @@
 //! The `vagga restart` command, which restarts services without recreating them.
 
-use common::cli::{PositionalArg, PositionalArgArity};
+use common::cli::{flag, options, positional};
 use vagga_project::config::ProjectCommandConfig;
 use vagga_project::storage::ProjectStorage;
 use vagga_run::keep_running::{group_config, requested_services};
@@ -11,41 +11,34 @@ use vagga_run::setup::service_record::{COMPOSE_GROUP, ServiceRecord};
 use vagga_run::supervision::control::ServiceGroupControlRequest;
 use vagga_run::{UserCommandArguments, dependents, removal, shared_data};
 
-use super::{
-    BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
-    VaggaGlobalOptions, VaggaProject, flag, start, stop,
-};
+use super::{BuiltinCommand, Handler, VaggaError, VaggaGlobalOptions, VaggaProject, start, stop};
 use crate::prerequisites::{self, ProjectCommandInvocation};
 use crate::service_selection::{RunningSelection, is_selected_by_default, select_running};
-use crate::table::{RUNNING, TIMEOUT};
-use crate::{globals, task_images};
+use crate::table::{RUNNING, StopTimeout};
+use crate::task_images;
 
-const NO_DEPS: VaggaCliOptionSpec = flag(&["--no-deps"], "Do not restart dependent services");
+options! {
+    struct Options {
+        /// Do not restart dependent services
+        no_deps: bool = flag(&["--no-deps"]),
+        timeout: StopTimeout,
+        /// Services or service groups (default: all services)
+        names: Vec<String> = positional("name").complete(RUNNING),
+    }
+}
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "restart",
     "Restart services, which keep their files",
-    BuiltinCommandHandler::Project(run),
+    &Handler::Project(run),
 )
 .examples(&["vagga restart web"])
-.flags(&[NO_DEPS, TIMEOUT])
-.positionals(&[PositionalArg {
-    name: "name",
-    arity: PositionalArgArity::Rest,
-    help: "Services or service groups (default: all services)",
-    completion: RUNNING,
-}])
 .uncommon()
 .overridable();
 
 /// Restarts the named services and waits until they are ready.
-fn run(
-    project: &VaggaProject,
-    globals: &VaggaGlobalOptions,
-    parsed: &ParsedVaggaArgs,
-) -> Result<u8, VaggaError> {
-    let timeout = globals::seconds(parsed, TIMEOUT)?;
-    let names = &parsed.positionals;
+fn run(project: &VaggaProject, globals: &VaggaGlobalOptions, options: Options) -> Result<u8, VaggaError> {
+    let names = &options.names;
     let groups = RunningServiceGroups::for_project(project)?;
     let selections = select_running(project, &groups, names)?;
     let records = ServiceRecord::list(project, &ProjectStorage::open(project)?)?;
@@ -78,8 +71,8 @@ fn run(
         }
         stopped.retain(|service| !services.contains(service));
         if !services.is_empty() {
-            let _timeout = removal::set_stop_timeout(group, timeout);
-            restart(project, globals, group, &services, !parsed.has(NO_DEPS.key))?;
+            let _timeout = removal::set_stop_timeout(group, options.timeout.duration);
+            restart(project, globals, group, &services, !options.no_deps)?;
         }
     }
     if stopped.is_empty() {

@@ -15,7 +15,7 @@ options! {
     }
 }
 
-pub const COMMAND: BuiltinCommand = BuiltinCommand::of(
+pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "restore",
     "Replace volumes with a backup of an application",
     &Handler::Standalone(run),

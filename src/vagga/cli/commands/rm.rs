@@ -1,49 +1,45 @@
 //! The `vagga rm` command, which removes stopped services, like `docker compose rm`.
 
-use common::cli::{PositionalArg, PositionalArgArity};
+use common::cli::{flag, options, positional};
 use vagga_project::images::clean;
 use vagga_run::removal::remove_services;
 use vagga_run::running_groups::RunningServiceGroups;
 
-use super::{
-    BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
-    VaggaGlobalOptions, VaggaProject, flag, output,
-};
+use super::{BuiltinCommand, Handler, VaggaError, VaggaGlobalOptions, VaggaProject, output};
 use crate::service_selection::ServiceSelection;
 use crate::table::SERVICES;
 
-const FORCE: VaggaCliOptionSpec = flag(&["-f", "--force"], "Do not ask for confirmation");
-const STOP: VaggaCliOptionSpec = flag(&["-s", "--stop"], "Also stop and remove running services");
-const VOLUMES: VaggaCliOptionSpec = flag(
-    &["-v", "--volumes"],
-    "Delete the anonymous volumes instead of detaching them",
-);
+options! {
+    struct Options {
+        /// Do not ask for confirmation
+        force: bool = flag(&["-f", "--force"]),
+        /// Also stop and remove running services
+        stop: bool = flag(&["-s", "--stop"]),
+        /// Delete the anonymous volumes instead of detaching them
+        volumes: bool = flag(&["-v", "--volumes"]),
+        /// Services (default: all)
+        services: Vec<String> = positional("service").complete(SERVICES),
+    }
+}
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "rm",
     "Remove stopped services with their logs and their files outside volumes",
-    BuiltinCommandHandler::Project(run),
+    &Handler::Project(run),
 )
 .examples(&["vagga rm", "vagga rm --force --stop db"])
-.flags(&[FORCE, STOP, VOLUMES])
-.positionals(&[PositionalArg {
-    name: "service",
-    arity: PositionalArgArity::Rest,
-    help: "Services (default: all)",
-    completion: SERVICES,
-}])
 .uncommon()
 .overridable();
 
-fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
-    let mut selection = ServiceSelection::new(project, &parsed.positionals)?;
+fn run(project: &VaggaProject, _: &VaggaGlobalOptions, options: Options) -> Result<u8, VaggaError> {
+    let mut selection = ServiceSelection::new(project, &options.services)?;
     let groups = RunningServiceGroups::for_project(project)?;
     let groups = Vec::from_iter(groups.iter().filter(|group| !group.record.single));
     // A running group also has the services that failed before their record was created.
     if groups.is_empty() {
         selection.retain_existing(project)?;
     }
-    if !parsed.has(STOP.key) {
+    if !options.stop {
         for group in &groups {
             for status in group.service_statuses()? {
                 if status.is_active {
@@ -57,8 +53,8 @@ fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs)
         output::err("vagga: no stopped services\n");
         return Ok(0);
     }
-    if !parsed.has(FORCE.key) {
-        let volumes = if parsed.has(VOLUMES.key) {
+    if !options.force {
+        let volumes = if options.volumes {
             ", including the data in anonymous volumes"
         } else {
             ""
@@ -76,7 +72,7 @@ fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs)
     selection.discard_files(project)?;
     let owners = selection.volume_owners();
     let is_selected = |volume: &str| owners.iter().any(|owner| owner.owns(volume));
-    if parsed.has(VOLUMES.key) {
+    if options.volumes {
         clean::remove_volumes(project, &is_selected)?;
     } else {
         clean::detach_volumes(project, &is_selected)?;

@@ -6,6 +6,7 @@ use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::fs::MetadataExt;
 
+use common::cli::{option, options};
 use sys::namespace::{self, UidGidMapRange, UserNamespaceIdMap};
 use vagga_base::ids;
 use vagga_run::network::dns;
@@ -14,37 +15,30 @@ use vagga_run::network::namespaces::JoinableNetworkNamespaces;
 use vagga_run::planning::spec::GeneratedDnsFileContents;
 use vagga_run::setup::spawner::NetworkToJoin;
 
-use super::run::POSITIONALS;
-use super::{
-    BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
-    VaggaGlobalOptions, VaggaProject, flag,
-};
-use crate::table::{NO_BUILD, NO_IMAGE_DOWNLOAD, NO_VERSION_CHECK};
+use super::exec::ProgramOptions;
+use super::{BuiltinCommand, CONTAINER, Handler, VaggaError, VaggaGlobalOptions, VaggaProject};
+use crate::table::{BuildMode, RUNNABLE};
 use crate::{globals, run};
 
-const PID: VaggaCliOptionSpec = flag(
-    &["--pid"],
-    "Use the network namespace of this process instead of the gateway",
-)
-.takes("PID")
-.once();
+options! {
+    struct Options {
+        /// Use the network namespace of this process instead of the gateway
+        pid: Option<String> = option(&["--pid"], "PID").once(),
+        build_mode: Option<BuildMode>,
+        container: String = CONTAINER.complete(RUNNABLE),
+        program: ProgramOptions,
+    }
+}
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "run_in_netns",
     "Run a program in a container, inside the gateway network namespace",
-    BuiltinCommandHandler::Project(run),
+    &Handler::Project(run),
 )
-.examples(&["vagga run_in_netns app ping 172.23.0.2"])
-.flags(&[PID, NO_IMAGE_DOWNLOAD, NO_BUILD, NO_VERSION_CHECK])
-.positionals(POSITIONALS)
-.stop_at_positional();
+.examples(&["vagga run_in_netns app ping 172.23.0.2"]);
 
-fn run(
-    project: &VaggaProject,
-    globals: &VaggaGlobalOptions,
-    parsed: &ParsedVaggaArgs,
-) -> Result<u8, VaggaError> {
-    let namespaces = match parsed.last(PID.key) {
+fn run(project: &VaggaProject, globals: &VaggaGlobalOptions, options: Options) -> Result<u8, VaggaError> {
+    let namespaces = match options.pid.as_deref() {
         Some(pid) => process_namespaces(pid).map_err(|e| {
             let text = format!(
                 "cannot use the network namespace of process {pid}: {e}; pass --pid the numeric ID of a \
@@ -54,14 +48,13 @@ fn run(
         })?,
         None => gateway_namespaces()?,
     };
-    let globals = globals::with_build_mode(globals, parsed);
-    let container = parsed.positional(0);
+    let globals = globals::with_build_mode(globals, options.build_mode);
     run::in_container(
         project,
         &globals,
-        container,
+        &options.container,
         false,
-        parsed.positionals_from(1),
+        &options.program.into_argv(),
         Some(&namespaces),
     )
 }

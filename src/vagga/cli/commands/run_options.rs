@@ -1,45 +1,79 @@
-//! The options of `vagga run` for mounts, ports and host names.
+//! The options of `vagga run` and the mounts, ports and host names that they request.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use common::cli::{GivenOptions, flag, option, options};
+use common::container::overrides::{ENV, OverrideOptions, USER, WORK_DIR};
 use common::service::PersistentVolumeOptions;
 use sys::path::normalize;
 use vagga_base::anonymous_volume::AnonymousVolumeOwner;
 use vagga_project::config::VaggaVolumeConfig;
 use vagga_project::config::volume_usage::is_volume_used;
 use vagga_project::storage::stack::Stack;
+use vagga_run::ImagePullPolicy;
 use vagga_run::one_off::OneOffNetworkOptions;
 use vagga_run::planning::volumes::PROJECT_MOUNT_POINT;
 
-use super::{ParsedVaggaArgs, VaggaCliOptionSpec, VaggaProject, flag};
+use super::VaggaProject;
+use super::exec::STREAMS;
+use crate::table::{BUILD, BuildMode, LOCAL_RUN_ONLY, PULL, REMOVE_ORPHANS, pull_policy};
 
-pub const VOLUME: VaggaCliOptionSpec = flag(
-    &["-v", "--volume"],
-    "Mount a host path or a named volume, given as SOURCE:TARGET or SOURCE:TARGET:ro",
-)
-.takes("MOUNT")
-.suggest_first(0);
-pub const SERVICE_PORTS: VaggaCliOptionSpec =
-    flag(&["-P", "--service-ports"], "Publish the service's ports").suggest_first(0);
-pub const PUBLISH: VaggaCliOptionSpec = flag(
-    &["-p", "--publish"],
-    "Publish a TCP port on 127.0.0.1; 0.0.0.0:LOCAL:PORT uses all addresses",
-)
-.takes("LOCAL:PORT")
-.suggest_first(0);
-pub const NAME: VaggaCliOptionSpec = flag(
-    &["--name"],
-    "Let the services reach the command under this host name",
-)
-.takes("NAME")
-.suggest_first(0);
-pub const USE_ALIASES: VaggaCliOptionSpec = flag(
-    &["--use-aliases"],
-    "Take the service's host names, unless the service is running",
-)
-.suggest_first(0);
+/// The tag of the options that do not work with a plain container.
+pub const NEEDS_SERVICE: &str = "needs a service";
+const FOR_SERVICE: &[&str] = &[NEEDS_SERVICE];
+const FOR_LOCAL_SERVICE: &[&str] = &[NEEDS_SERVICE, LOCAL_RUN_ONLY];
+
+options! {
+    pub struct RunFlags {
+        /// Do not start the service's dependencies
+        no_deps: bool = flag(&["--no-deps"]).suggest_first(0).tags(FOR_SERVICE),
+        environ: Vec<String> = ENV.suggest_first(0).tags(FOR_SERVICE),
+        /// Replace the entrypoint of the service's image
+        entrypoint: Option<String> = option(&["--entrypoint"], "PROGRAM").suggest_first(0).tags(FOR_SERVICE),
+        user: Option<String> = USER.suggest_first(0).tags(FOR_SERVICE),
+        work_dir: Option<PathBuf> = WORK_DIR.suggest_first(0).tags(FOR_SERVICE),
+        /// Mount a host path or a named volume, given as SOURCE:TARGET or SOURCE:TARGET:ro
+        volumes: Vec<String> = option(&["-v", "--volume"], "MOUNT").suggest_first(0).tags(FOR_LOCAL_SERVICE),
+        build: bool = BUILD.suggest_first(0).tags(FOR_LOCAL_SERVICE),
+        /// Use a writable copy of the container, which is discarded on exit
+        writable: bool = flag(&["-W", "--writable", "--writeable"]).suggest_first(2).tags(&[LOCAL_RUN_ONLY]),
+        build_mode: Option<BuildMode>,
+        /// Do not keep the exit code for `ps -a`. The command's files are always removed
+        remove: bool = flag(&["--rm"]).suggest_first(0),
+        /// Accepted for Compose compatibility, without an effect
+        _quiet: bool = flag(&["-q", "--quiet", "--quiet-pull", "--quiet-build"]).suggest_first(0),
+        /// Prefer a service to a container of the same name, as `run` without the underscore does. The options for
+        /// the user, variables, mounts and network need a service
+        service: bool = flag(&["--service"]).suggest_first(0),
+        _streams: bool = STREAMS.suggest_first(0).tags(FOR_SERVICE),
+        remove_orphans: bool = REMOVE_ORPHANS.suggest_first(0),
+        /// Publish the service's ports
+        service_ports: bool = flag(&["-P", "--service-ports"]).suggest_first(0).tags(FOR_LOCAL_SERVICE),
+        /// Publish a TCP port on 127.0.0.1; 0.0.0.0:LOCAL:PORT uses all addresses
+        publish: Vec<String> = option(&["-p", "--publish"], "LOCAL:PORT").suggest_first(0)
+            .tags(FOR_LOCAL_SERVICE),
+        /// Let the services reach the command under this host name
+        name: Option<String> = option(&["--name"], "NAME").suggest_first(0).tags(FOR_LOCAL_SERVICE),
+        /// Take the service's host names, unless the service is running
+        use_aliases: bool = flag(&["--use-aliases"]).suggest_first(0).tags(FOR_LOCAL_SERVICE),
+        /// Run in the background, and print the name for `logs`, `exec` and `stop`
+        detach: bool = flag(&["-d", "--detach"]).suggest_first(0).tags(FOR_LOCAL_SERVICE),
+        pull: Option<ImagePullPolicy> = PULL.suggest_first(0).tags(FOR_LOCAL_SERVICE) => pull_policy,
+        given: GivenOptions,
+    }
+}
+
+impl RunFlags {
+    pub fn overrides(&self) -> OverrideOptions {
+        OverrideOptions {
+            user: self.user.clone(),
+            environ: self.environ.clone(),
+            work_dir: self.work_dir.clone(),
+        }
+    }
+}
 
 #[derive(Default)]
 pub struct RequestedMounts {
@@ -48,11 +82,11 @@ pub struct RequestedMounts {
     pub external: BTreeMap<PathBuf, PathBuf>,
 }
 
-pub fn network(parsed: &ParsedVaggaArgs) -> Result<OneOffNetworkOptions<'_>, String> {
+pub fn network(flags: &RunFlags) -> Result<OneOffNetworkOptions<'_>, String> {
     let mut options = OneOffNetworkOptions {
-        name: parsed.last(NAME.key),
-        uses_aliases: parsed.has(USE_ALIASES.key),
-        publishes_service_ports: parsed.has(SERVICE_PORTS.key),
+        name: flags.name.as_deref(),
+        uses_aliases: flags.use_aliases,
+        publishes_service_ports: flags.service_ports,
         ..OneOffNetworkOptions::default()
     };
     if let Some(name) = options.name.filter(|name| !is_name(name)) {
@@ -60,9 +94,9 @@ pub fn network(parsed: &ParsedVaggaArgs) -> Result<OneOffNetworkOptions<'_>, Str
             "Invalid name {name:?}: use letters, digits, `_`, `.` and `-`"
         ));
     }
-    for text in parsed.values(PUBLISH.key) {
+    for text in &flags.publish {
         let public = text.strip_prefix("0.0.0.0:");
-        let ports = public.or(text.strip_prefix("127.0.0.1:")).unwrap_or(&text);
+        let ports = public.or(text.strip_prefix("127.0.0.1:")).unwrap_or(text);
         let (local, port) = ports.trim_end_matches("/tcp").split_once(':').unwrap_or_default();
         let (Ok(local @ 1..), Ok(port @ 1..)) = (local.parse::<u16>(), port.parse::<u16>()) else {
             return Err(format!(
@@ -78,14 +112,14 @@ pub fn network(parsed: &ParsedVaggaArgs) -> Result<OneOffNetworkOptions<'_>, Str
 }
 
 pub fn mounts(
-    parsed: &ParsedVaggaArgs,
+    flags: &RunFlags,
     project: &VaggaProject,
     stack: &Stack,
     owner: AnonymousVolumeOwner<'_>,
 ) -> Result<RequestedMounts, String> {
     let mut mounts = RequestedMounts::default();
     let is_declared = |key: &str| is_volume_used(&project.config, key);
-    for text in parsed.values(VOLUME.key) {
+    for text in &flags.volumes {
         let invalid =
             || format!("Invalid mount {text:?}: write ./PATH:/TARGET or VOLUME:/TARGET, optionally with :ro");
         let (source, target, modes) = match Vec::from_iter(text.split(':'))[..] {

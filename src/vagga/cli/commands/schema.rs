@@ -1,28 +1,30 @@
 //! The `vagga schema` command, which prints a JSON Schema.
 
-use common::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
+use common::cli::ShellCompletionKind::Words;
+use common::cli::{options, positional};
 use common::config::json_schema::json_schema;
 use vagga_project::config::schema::{CONFIG, USER_SETTINGS};
 
-use super::{BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaError, output};
+use super::{BuiltinCommand, Handler, VaggaError, output};
+
+options! {
+    struct Options {
+        /// vagga.yaml (the default) or settings
+        file: Option<String> = positional("of").complete(Words(&["vagga.yaml", "settings"])),
+    }
+}
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "schema",
     "Print a JSON Schema for editor validation and completion",
-    BuiltinCommandHandler::Standalone(|_, parsed| run(parsed)),
+    &Handler::Standalone(|_, options| run(options)),
 )
 .examples(&["vagga schema > vagga.schema.json"])
-.positionals(&[PositionalArg {
-    name: "of",
-    arity: PositionalArgArity::Optional,
-    help: "vagga.yaml (the default) or settings",
-    completion: ShellCompletionKind::Words(&["vagga.yaml", "settings"]),
-}])
 .uncommon();
 
 /// Prints the schema on a single line, because it is meant for programs.
-fn run(parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
-    let (name, kind) = match parsed.positional(0) {
+fn run(options: Options) -> Result<u8, VaggaError> {
+    let (name, kind) = match options.file.as_deref().unwrap_or_default() {
         "" | "vagga.yaml" => ("config", &CONFIG),
         "settings" => ("settings", &USER_SETTINGS),
         other => {

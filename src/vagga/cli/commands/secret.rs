@@ -35,7 +35,7 @@ fn usage_error() -> VaggaError {
         )
 }
 
-pub const COMMAND: BuiltinCommand = BuiltinCommand::of(
+pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "secret",
     "Encrypt a secret and store it in the deploy file (needs --on)",
     &Handler::Project(run),

@@ -1,58 +1,61 @@
 //! The commands `vagga start` and `vagga watch`, which run a `keep-running` group such as `up` with fixed options.
 
-use common::cli::{PositionalArg, PositionalArgArity};
+use std::time::Duration;
+
+use common::cli::{flag, options};
 use vagga_run::keep_running::{group_config, requested_services};
 use vagga_run::running_groups::RunningServiceGroups;
 use vagga_run::setup::service_record::ServiceRecord;
 
-use super::{
-    BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaError, VaggaGlobalOptions, VaggaProject,
-};
+use super::{BuiltinCommand, Handler, VaggaError, VaggaGlobalOptions, VaggaProject};
 use crate::run::{RequestedProjectCommand, run_commands};
 use crate::service_selection::is_selected_by_default;
-use crate::table::{self, ignored_flag};
+use crate::table::{SERVICES, SERVICES_TO_START, WAIT, WAIT_TIMEOUT, ignored, wait_timeout};
 use crate::{compose_hints, one_off};
 
-const SERVICES: &[PositionalArg] = &[PositionalArg {
-    name: "service",
-    arity: PositionalArgArity::Rest,
-    help: "Services to start with their dependencies (default: all)",
-    completion: table::SERVICES,
-}];
+options! {
+    struct StartOptions {
+        wait: bool = WAIT,
+        wait_timeout: Option<Duration> = WAIT_TIMEOUT => wait_timeout,
+        services: Vec<String> = SERVICES_TO_START.complete(SERVICES),
+    }
+
+    struct WatchOptions {
+        _quiet: bool = ignored(flag(&["--quiet"])),
+        services: Vec<String> = SERVICES_TO_START.complete(SERVICES),
+    }
+}
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "start",
     "Start stopped services in the background",
-    BuiltinCommandHandler::Project(start),
+    &Handler::Project(start),
 )
 .examples(&["vagga start", "vagga start worker"])
 .details("\nUnlike Compose, this also creates missing containers.\n")
-.flags(&[table::WAIT, table::WAIT_TIMEOUT])
-.positionals(SERVICES)
 .uncommon()
 .overridable();
 
 pub const WATCH: BuiltinCommand = BuiltinCommand::new(
     "watch",
     "Start services, and apply their watch rules",
-    BuiltinCommandHandler::Project(watch),
+    &Handler::Project(watch),
 )
 .examples(&["vagga watch", "vagga watch web"])
-.flags(&[ignored_flag(&["--quiet"])])
-.positionals(SERVICES)
 .uncommon()
 .overridable();
 
 fn start(
     project: &VaggaProject,
     globals: &VaggaGlobalOptions,
-    parsed: &ParsedVaggaArgs,
+    requested: StartOptions,
 ) -> Result<u8, VaggaError> {
-    let mut services = parsed.positionals.clone();
+    let mut services = requested.services;
     let mut options = vec!["--detach", "--no-recreate"];
-    options.extend(parsed.has(table::WAIT.key).then_some("--wait"));
-    if let Some(seconds) = parsed.last(table::WAIT_TIMEOUT.key) {
-        options.extend(["--wait-timeout", seconds]);
+    options.extend(requested.wait.then_some(WAIT.long_name()));
+    let seconds = requested.wait_timeout.map(|time| time.as_secs().to_string());
+    if let Some(seconds) = &seconds {
+        options.extend([WAIT_TIMEOUT.long_name(), seconds]);
     }
     let name = select_group(project, &services)?;
     if services.is_empty() {
@@ -80,11 +83,11 @@ fn start(
 fn watch(
     project: &VaggaProject,
     globals: &VaggaGlobalOptions,
-    parsed: &ParsedVaggaArgs,
+    options: WatchOptions,
 ) -> Result<u8, VaggaError> {
-    let name = select_group(project, &parsed.positionals)?;
+    let name = select_group(project, &options.services)?;
     project.log_compose_warnings();
-    run_group(project, globals, name, &["--watch"], &parsed.positionals)
+    run_group(project, globals, name, &["--watch"], &options.services)
 }
 
 pub(super) fn run_group(

@@ -2,32 +2,29 @@
 
 use std::time::Duration;
 
-use common::cli::{PositionalArg, PositionalArgArity};
+use common::cli::{options, positional};
 use vagga_run::removal;
 use vagga_run::running_groups::RunningServiceGroups;
 use vagga_run::supervision::control::ServiceGroupControlRequest;
 
-use super::{
-    BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaError, VaggaGlobalOptions, VaggaProject,
-    output,
-};
-use crate::globals;
+use super::{BuiltinCommand, Handler, VaggaError, VaggaGlobalOptions, VaggaProject, output};
 use crate::service_selection::{RunningSelection, report_remaining, select_running};
-use crate::table::{RUNNING, TIMEOUT};
+use crate::table::{RUNNING, StopTimeout};
+
+options! {
+    struct Options {
+        timeout: StopTimeout,
+        /// Service groups, services or commands (default: all groups)
+        names: Vec<String> = positional("name").complete(RUNNING),
+    }
+}
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "stop",
     "Stop running service groups, services or commands",
-    BuiltinCommandHandler::Project(run),
+    &Handler::Project(run),
 )
 .examples(&["vagga stop", "vagga stop web"])
-.flags(&[TIMEOUT])
-.positionals(&[PositionalArg {
-    name: "name",
-    arity: PositionalArgArity::Rest,
-    help: "Service groups, services or commands (default: all groups)",
-    completion: RUNNING,
-}])
 .uncommon()
 .overridable();
 
@@ -40,10 +37,9 @@ pub(super) fn report_nothing_running(groups: &RunningServiceGroups) {
 }
 
 /// Stops the named service groups, services or commands, and waits until they have exited.
-fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
-    let timeout = globals::seconds(parsed, TIMEOUT)?;
+fn run(project: &VaggaProject, _: &VaggaGlobalOptions, options: Options) -> Result<u8, VaggaError> {
     let groups = RunningServiceGroups::for_project(project)?;
-    let selections = select_running(project, &groups, &parsed.positionals)?;
+    let selections = select_running(project, &groups, &options.names)?;
     if selections.is_empty() {
         report_nothing_running(&groups);
         if let Some(command) = groups.iter().find(|group| group.record.single) {
@@ -57,7 +53,7 @@ fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs)
     let mut result = Ok(0);
     for selection in selections {
         // An unreachable group does not protect the others.
-        result = result.and(stop(project, &selection, timeout).map(|()| 0));
+        result = result.and(stop(project, &selection, options.timeout.duration).map(|()| 0));
     }
     result
 }

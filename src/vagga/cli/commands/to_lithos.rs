@@ -1,58 +1,48 @@
 //! The `vagga to_lithos` command, which exports an image and its configuration for lithos, the production
 //! container supervisor.
 
-use common::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
+use common::cli::{PositionalArg, option, options, positional};
 use vagga_deploy::lithos as to_lithos;
 
 use super::{
-    BuiltinCommand, BuiltinCommandHandler, CONTAINER, ParsedVaggaArgs, ProjectStorage, VaggaCliOptionSpec,
-    VaggaError, VaggaGlobalOptions, VaggaProject, flag, names, output,
+    BuiltinCommand, CONTAINER, Handler, ProjectStorage, VaggaError, VaggaGlobalOptions, VaggaProject, names,
+    output,
 };
 
-const OUTPUT: VaggaCliOptionSpec = flag(
-    &["-o", "--output"],
-    "Directory to create (default: lithos-CONTAINER)",
-)
-.takes("DIR")
-.once();
+pub(super) const PROCESSES: PositionalArg = positional("process")
+    .help("Commands to export, with services named GROUP-CHILD (default: all that use the container)");
 
-pub(super) const PROCESSES: PositionalArg = PositionalArg {
-    name: "process",
-    arity: PositionalArgArity::Rest,
-    help: "Commands to export, with services named GROUP-CHILD (default: all that use the container)",
-    completion: ShellCompletionKind::Nothing,
-};
+options! {
+    struct Options {
+        /// Directory to create (default: lithos-CONTAINER)
+        output: Option<String> = option(&["-o", "--output"], "DIR").once(),
+        container: String = CONTAINER,
+        processes: Vec<String> = PROCESSES,
+    }
+}
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "to_lithos",
     "Export a container's image and configuration for lithos",
-    BuiltinCommandHandler::Project(run),
+    &Handler::Project(run),
 )
 .examples(&[
     "vagga to_lithos app",
     "vagga to_lithos --output release app run-web run-worker",
 ])
-.flags(&[OUTPUT])
-.positionals(&[CONTAINER, PROCESSES])
 .uncommon();
 
-fn run(
-    project: &VaggaProject,
-    globals: &VaggaGlobalOptions,
-    parsed: &ParsedVaggaArgs,
-) -> Result<u8, VaggaError> {
-    let name = parsed.positional(0);
+fn run(project: &VaggaProject, globals: &VaggaGlobalOptions, options: Options) -> Result<u8, VaggaError> {
+    let name = &options.container;
     names::check_container(&project.config, name)?;
-    let dir = parsed.last(OUTPUT.key).map(String::from);
-    let dir = dir.unwrap_or_else(|| format!("lithos-{name}"));
+    let dir = options.output.unwrap_or_else(|| format!("lithos-{name}"));
     let storage = ProjectStorage::open(project)?;
-    let processes = parsed.positionals_from(1);
     let mode = globals.build_mode;
     let exported = to_lithos::export(
         project,
         &storage,
         name,
-        processes,
+        &options.processes,
         dir.as_ref(),
         mode,
         to_lithos::ExportDestination::Host,

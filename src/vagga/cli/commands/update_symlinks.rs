@@ -1,34 +1,34 @@
 //! The `vagga update_symlinks` command, which creates symlinks for commands that set `symlink-name`.
 
-use super::{
-    BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
-    VaggaGlobalOptions, VaggaProject, flag,
-};
+use common::cli::{flag, options};
+
+use super::{BuiltinCommand, Handler, VaggaError, VaggaGlobalOptions, VaggaProject};
 use crate::dispatch;
 use crate::symlinks::{self, CommandSymlinkDirs};
 
-const LOCAL_ONLY: VaggaCliOptionSpec = flag(
-    &["--local-only"],
-    "Create links only in the project's .vagga/.cmd",
-);
-const USER_ONLY: VaggaCliOptionSpec = flag(&["--user-only"], "Create links only in ~/.vagga/cmd");
+options! {
+    struct Options {
+        /// Create links only in the project's .vagga/.cmd
+        local_only: bool = flag(&["--local-only"]),
+        /// Create links only in ~/.vagga/cmd
+        user_only: bool = flag(&["--user-only"]),
+    }
+}
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "update_symlinks",
     "Create symlinks for commands that set symlink-name",
-    BuiltinCommandHandler::Project(run),
+    &Handler::Project(run),
 )
-.examples(&["vagga update_symlinks", "vagga update_symlinks --local-only"])
-.flags(&[LOCAL_ONLY, USER_ONLY]);
+.examples(&["vagga update_symlinks", "vagga update_symlinks --local-only"]);
 
-fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
-    let (local, user) = (parsed.has(LOCAL_ONLY.key), parsed.has(USER_ONLY.key));
-    if local && user {
+fn run(project: &VaggaProject, _: &VaggaGlobalOptions, options: Options) -> Result<u8, VaggaError> {
+    if options.local_only && options.user_only {
         return Err(COMMAND.usage_failure("--local-only and --user-only cannot be used together"));
     }
     let locations = CommandSymlinkDirs {
-        project: !user,
-        home: !local,
+        project: !options.user_only,
+        home: !options.local_only,
     };
     symlinks::update(project, locations, dispatch::env_var("HOME").as_deref()).map(|()| 0)
 }

@@ -1,28 +1,31 @@
 //! The `vagga verify` command, which checks an image's files against its index (the stored list of files and
 //! their digests).
 
-use std::path::Path;
+use std::path::PathBuf;
 
+use common::cli::{option, options};
 use vagga_project::images::files::verify::verify;
 
-use super::{BuiltinCommand, BuiltinCommandHandler, CONTAINER, ProjectStorage, VaggaCliOptionSpec, flag};
+use super::{BuiltinCommand, CONTAINER, Handler, ProjectStorage};
 
-const AGAINST: VaggaCliOptionSpec = flag(
-    &["--against"],
-    "Compare with the index of another build, for example from another host",
-)
-.takes("FILE")
-.once();
+options! {
+    struct Options {
+        /// Compare with the index of another build, for example from another host
+        against: Option<PathBuf> = option(&["--against"], "FILE").once(),
+        container: String = CONTAINER,
+    }
+}
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "verify",
     "Check a container's files against its index",
-    BuiltinCommandHandler::Project(|project, _, parsed| {
-        let against = parsed.last(AGAINST.key).map(Path::new);
-        verify(&ProjectStorage::open(project)?, parsed.positional(0), against)
+    &Handler::Project(|project, _, options: Options| {
+        verify(
+            &ProjectStorage::open(project)?,
+            &options.container,
+            options.against.as_deref(),
+        )
     }),
 )
 .examples(&["vagga verify app", "vagga verify --against index.ds1 app"])
-.flags(&[AGAINST])
-.positionals(&[CONTAINER])
 .uncommon();

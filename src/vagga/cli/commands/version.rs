@@ -1,25 +1,25 @@
 //! The `vagga version` command, which is Compose's spelling of `--version`.
 
-use super::{
-    BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
-    VaggaGlobalOptions, flag, output,
-};
+use common::cli::{flag, options};
+
+use super::{BuiltinCommand, Handler, VaggaError, VaggaGlobalOptions, output};
 use crate::dispatch::version;
 
-const SHORT: VaggaCliOptionSpec = flag(&["--short"], "Print only the number");
+options! {
+    struct Options {
+        /// Print only the number
+        short: bool = flag(&["--short"]),
+    }
+}
 
-pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
-    "version",
-    "Show vagga's version",
-    BuiltinCommandHandler::Standalone(run),
-)
-.examples(&["vagga version --short"])
-.flags(&[SHORT])
-.uncommon()
-.overridable();
+pub const COMMAND: BuiltinCommand =
+    BuiltinCommand::new("version", "Show vagga's version", &Handler::Standalone(run))
+        .examples(&["vagga version --short"])
+        .uncommon()
+        .overridable();
 
-fn run(_: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
-    if parsed.has(SHORT.key) {
+fn run(_: &VaggaGlobalOptions, options: Options) -> Result<u8, VaggaError> {
+    if options.short {
         output::out(version().trim_start_matches('v'))
     } else {
         output::out(&format!("vagga version {}", version()))

@@ -20,7 +20,7 @@ options! {
     }
 }
 
-pub const COMMAND: BuiltinCommand = BuiltinCommand::of(
+pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "version_hash",
     "Print a container's version hash; exits with code 29 if that requires a build",
     &Handler::Project(run),

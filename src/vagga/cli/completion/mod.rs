@@ -5,13 +5,15 @@ mod tests;
 
 use std::collections::BTreeSet;
 
-use common::cli::{OptionValueKind, PositionalArg, PositionalArgArity, ShellCompletionKind};
+use common::cli::{
+    CliOption, CliOptions, OptionValueKind, PositionalArg, PositionalArgArity, ShellCompletionKind,
+};
 
 use super::builtin::BuiltinCommand;
 use super::commands::application::{WITH_ON, project_applications};
 use super::table::{
-    COMMANDS, CONTAINERS, FILE, GLOBAL, KEEP_RUNNING, ON, RUNNABLE, RUNNING, SERVICES, SUPERVISE,
-    VaggaCliOptionId, VaggaCliOptionSpec,
+    COMMANDS, CONTAINERS, FILE, GlobalOptions, GroupOptions, KeepRunningOptions, ON, RUNNABLE, RUNNING,
+    SERVICES,
 };
 use super::{commands, help, names, project};
 use crate::docopt::DocoptSpec;
@@ -62,7 +64,7 @@ pub fn complete(args: &[String]) -> String {
         if scan.open_flag.is_some_and(|flag| flag.key == FILE.key) {
             globals.compose_files.push(word.clone());
         }
-        if !scan.consume(GLOBAL, word) {
+        if !scan.consume(GlobalOptions::FLAGS, word) {
             break;
         }
     }
@@ -106,8 +108,11 @@ fn find_builtin(config: &ProjectConfig, name: &str) -> Option<&'static BuiltinCo
 fn description(config: &ProjectConfig, words: &[String], name: &str) -> String {
     let builtin = words.iter().find_map(|word| find_builtin(config, word));
     let builtin_flags = builtin.map_or(&[][..], |b| b.flags);
-    let flag = |flags: &[VaggaCliOptionSpec]| flags.iter().find(|f| f.names.contains(&name)).map(|f| f.help);
-    if let Some(help) = [builtin_flags, KEEP_RUNNING, GLOBAL].into_iter().find_map(flag) {
+    let flag = |flags: &[CliOption]| flags.iter().find(|f| f.names.contains(&name)).map(|f| f.help);
+    if let Some(help) = [builtin_flags, KeepRunningOptions::FLAGS, GlobalOptions::FLAGS]
+        .into_iter()
+        .find_map(flag)
+    {
         return help.to_string();
     }
     if let Some(builtin) = find_builtin(config, name) {
@@ -141,9 +146,9 @@ fn split(args: &[String]) -> (&[String], &str) {
 /// Tracks the options that have already been typed on the command line that is being completed.
 struct CompletionOptionScanner<'a> {
     /// The options that have already been typed.
-    seen_flags: Vec<VaggaCliOptionId>,
+    seen_flags: Vec<&'static str>,
     /// The option whose values are being typed.
-    open_flag: Option<&'a VaggaCliOptionSpec>,
+    open_flag: Option<&'a CliOption>,
     /// The values typed so far for `open_flag`.
     values: Vec<&'a str>,
 }
@@ -158,7 +163,7 @@ impl<'a> CompletionOptionScanner<'a> {
     }
 
     /// Consumes `word` and returns true if it is an option or an option's value.
-    fn consume(&mut self, flags: &'a [VaggaCliOptionSpec], word: &'a str) -> bool {
+    fn consume(&mut self, flags: &'a [CliOption], word: &'a str) -> bool {
         if let Some(flag) = self.open_flag {
             let single = matches!(flag.value, OptionValueKind::One(_));
             if single || !word.starts_with('-') {
@@ -172,7 +177,7 @@ impl<'a> CompletionOptionScanner<'a> {
             return false;
         }
         let name = word.split('=').next().unwrap_or(word);
-        let attached = |f: &&VaggaCliOptionSpec| {
+        let attached = |f: &&CliOption| {
             let short = f.names.iter().find(|n| !n.starts_with("--"));
             f.value != OptionValueKind::Flag && short.is_some_and(|n| word.starts_with(n))
         };
@@ -191,7 +196,7 @@ impl<'a> CompletionOptionScanner<'a> {
     fn expects_single_value(&self) -> bool {
         matches!(
             self.open_flag,
-            Some(VaggaCliOptionSpec {
+            Some(CliOption {
                 value: OptionValueKind::One(_),
                 ..
             })
@@ -213,7 +218,7 @@ impl<'a> CommandLineCompleter<'a> {
         let mut scan = CompletionOptionScanner::new();
         let mut rest = words.iter().map(String::as_str);
         while let Some(word) = rest.next() {
-            if scan.consume(GLOBAL, word) {
+            if scan.consume(GlobalOptions::FLAGS, word) {
                 continue;
             }
             let has_on = words
@@ -237,7 +242,7 @@ impl<'a> CommandLineCompleter<'a> {
             matches.extend(self.builtins());
         }
         if self.current.starts_with('-') {
-            matches.extend(self.flags(GLOBAL, &scan.seen_flags));
+            matches.extend(self.flags(GlobalOptions::FLAGS, &scan.seen_flags));
         }
         matches
     }
@@ -284,7 +289,7 @@ impl<'a> CommandLineCompleter<'a> {
     /// Returns the names of the options in `flags` that can still be used. An option can have several names.
     /// If the word being typed is empty, `-` or `--`, only each option's `suggested_names` are returned,
     /// which every vagga version supports.
-    fn flags(&self, flags: &[VaggaCliOptionSpec], seen_flags: &[VaggaCliOptionId]) -> Vec<String> {
+    fn flags(&self, flags: &[CliOption], seen_flags: &[&str]) -> Vec<String> {
         let bare = matches!(self.current, "" | "-" | "--");
         let mut matches = Vec::new();
         for flag in flags.iter().filter(|f| f.repeat || !seen_flags.contains(&f.key)) {
@@ -315,12 +320,12 @@ impl<'a> CommandLineCompleter<'a> {
         let mut scan = CompletionOptionScanner::new();
         let mut positionals = 0;
         for word in words {
-            let literal = builtin.stops_at_positional && positionals > 0;
+            let literal = builtin.stops_at_positional() && positionals > 0;
             if literal || !scan.consume(&flags, word) {
                 positionals += 1;
             }
         }
-        let literal = builtin.stops_at_positional && positionals > 0;
+        let literal = builtin.stops_at_positional() && positionals > 0;
         if scan.expects_single_value() {
             Vec::new()
         } else if self.current.starts_with('-') && !literal && !builtin.ignores_arguments {
@@ -395,7 +400,11 @@ impl<'a> CommandLineCompleter<'a> {
     ) -> Vec<String> {
         let mut scan = CompletionOptionScanner::new();
         let takes_services = group.keeps_running() && docopt_options.is_none();
-        let flags = if takes_services { KEEP_RUNNING } else { SUPERVISE };
+        let flags = if takes_services {
+            KeepRunningOptions::FLAGS
+        } else {
+            GroupOptions::FLAGS
+        };
         words.for_each(|word| {
             scan.consume(flags, word);
         });
@@ -420,7 +429,7 @@ impl<'a> CommandLineCompleter<'a> {
                     .iter()
                     .filter(|f| !scan.seen_flags.contains(&f.key))
                     .copied();
-                matches.extend(self.flags(&unused_flags.collect::<Vec<VaggaCliOptionSpec>>(), &[]));
+                matches.extend(self.flags(&unused_flags.collect::<Vec<CliOption>>(), &[]));
             }
         }
         matches

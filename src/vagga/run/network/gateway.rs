@@ -14,6 +14,7 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use common::cli::output::print;
+use common::cli::{flag, option, options};
 use nix::sys::statfs::{FsType, fstatfs};
 use sys::fd_passing::FdPassingSocket;
 use sys::host_program;
@@ -55,16 +56,17 @@ pub struct GatewayNamespaces {
     pub net: OwnedFd,
 }
 
-/// Options of `create_netns` and `destroy_netns`.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct NetworkGatewayOptions {
-    /// Print the changes to the host's network without applying them.
-    pub dry_run: bool,
-    /// Do not change the host's packet filter rules.
-    pub no_iptables: bool,
-    /// If set, this process was started through `sudo` and makes only the changes that need root, on behalf
-    /// of the invoking user. The format is `PID:DIRECTORY`.
-    pub host_part: Option<String>,
+options! {
+    /// The options of `create_netns` and `destroy_netns`.
+    #[derive(Default, PartialEq, Eq)]
+    pub struct NetworkGatewayOptions {
+        /// Print the commands without running them
+        dry_run: bool = flag(&["-n", "--dry-run"]),
+        /// Do not change the host's firewall rules
+        no_iptables: bool = flag(&["--no-iptables"]),
+        /// Internal: run only the privileged steps, for this process and directory
+        host_part: Option<String> = option(&["--host-part"], "PID:DIR").once().suggest_first(0),
+    }
 }
 
 impl NetworkGateway {

@@ -75,7 +75,6 @@ options! {
 }
 
 pub const TOOL: CliProgramSpec = CliProgramSpec {
-    stop_at_first_positional: true,
     manual: ManPageContent {
         section: 1,
         description: &[include_str!("manual.txt")],

@@ -14,8 +14,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 
-use common::lithos_config::ConfiguredProcessKind;
 use crate::schedule::roles;
+use common::lithos_config::ConfiguredProcessKind;
 use common::lithos_config::set_aside::FileProtection;
 use common::lithos_config::sites::SiteConfig;
 use serde_derive::{Deserialize, Serialize};

@@ -41,7 +41,7 @@ use sys::time::{MonotonicTime, UnixTime};
 use self::api::graphql;
 use self::deployment::active_schedule::ActiveScheduleManager;
 use self::deployment::distribution_supervisor::ImageDistributionSupervisor;
-use self::flags::{TOOL, VerwalterDaemonFlag, VerwalterDaemonOptions};
+use self::flags::{DaemonFlags, TOOL, VerwalterDaemonOptions};
 use self::health::daemon_metrics::VerwalterDaemonMetrics;
 use self::health::history::ClusterEventRecorder;
 use self::health::instance_events::InstanceEvents;
@@ -132,12 +132,13 @@ pub fn main() -> i32 {
 }
 
 fn run_daemon() -> i32 {
-    TOOL.run(|parsed| {
+    TOOL.main(|flags: DaemonFlags| {
         stderr_log::init();
-        if let Some(file) = parsed.values(VerwalterDaemonFlag::TryScheduler).last() {
-            return Ok(standalone::main(&flags::config(&parsed), file.as_ref()));
+        if let Some(file) = &flags.try_scheduler {
+            return Ok(standalone::main(&flags.config, file));
         }
-        let started = VerwalterDaemonOptions::new(&parsed).and_then(|options| {
+        let options = VerwalterDaemonOptions::new(flags).map_err(|e| (EXIT_STARTUP_FAILED, e));
+        let started = options.and_then(|options| {
             if let Some(reason) = mesh::clones::refusal(&options.storage) {
                 standby::run(&options, &reason)
                     .map_err(|e| (EXIT_STARTUP_FAILED, format!("{reason} ({e})")))?;
@@ -176,7 +177,7 @@ impl VerwalterDaemon {
         if let Err(e) = disk::restrict_permissions(&options.storage) {
             log::warn!("{e}");
         }
-        if options.is_in_mesh && !mesh::has_address(options.address.ip()) {
+        if options.mesh.is_some() && !mesh::has_address(options.address.ip()) {
             mesh::restore_network(&options.storage).map_err(fail)?;
         }
         let saved_schedule = disk::load(&options.storage).unwrap_or_else(|e| {
@@ -190,9 +191,10 @@ impl VerwalterDaemon {
             ClusterProtocolDriver::new(&options, saved_schedule, &poller, PACKETS_TOKEN, now.monotonic)
                 .map_err(fail)?;
         let mut server = HttpServer::new(&poller, SERVER_POLLER_ID, HttpLimits::default())
-            .with_path_prefix(&options.proxy_path);
+            .with_path_prefix(options.proxy_path.as_deref().unwrap_or_default());
         let local = options
-            .is_in_mesh
+            .mesh
+            .is_some()
             .then(|| ([127, 0, 0, 1], options.address.port()).into());
         for address in local.into_iter().chain([options.address]) {
             server.listen(address).map_err(|e| {

@@ -5,7 +5,8 @@ mod local;
 mod remote;
 mod request;
 
-use common::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
+use common::cli::ShellCompletionKind::Files;
+use common::cli::{flag, options, positional};
 use vagga_deploy::verwalter::VerwalterInvocation;
 use vagga_run::running_groups::RunningServiceGroups;
 use vagga_run::setup::service_record::ServiceRecord;
@@ -13,85 +14,63 @@ use vagga_run::stopped_service::StoppedServiceRoot;
 
 use self::local::Container;
 use self::request::CopyRequest;
-use super::{
-    BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
-    VaggaGlobalOptions, VaggaProject, application, exec, flag,
-};
+use super::{BuiltinCommand, Handler, VaggaError, VaggaGlobalOptions, VaggaProject, application, exec};
 use crate::{one_off, project};
 
-const FOLLOW_LINK: VaggaCliOptionSpec = flag(
-    &["-L", "--follow-link"],
-    "If the source is a symlink, copy its target",
-);
-const ARCHIVE: VaggaCliOptionSpec = flag(
-    &["-a", "--archive"],
-    "Give the files in the container to the service's user, as --on always does",
-);
-
-const fn path(name: &'static str, help: &'static str) -> PositionalArg {
-    PositionalArg {
-        name,
-        arity: PositionalArgArity::Required,
-        help,
-        completion: ShellCompletionKind::Files,
+options! {
+    struct Options {
+        /// If the source is a symlink, copy its target
+        follow_link: bool = flag(&["-L", "--follow-link"]),
+        /// Give the files in the container to the service's user, as --on always does
+        archive: bool = flag(&["-a", "--archive"]),
+        /// SERVICE:PATH or a host path; DIR/. selects the contents of DIR
+        source: String = positional("source").complete(Files),
+        /// SERVICE:PATH or a host path; on either side, - is a tar stream
+        destination: String = positional("destination").complete(Files),
     }
 }
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "cp",
     "Copy files from or to a running or stopped service",
-    BuiltinCommandHandler::Project(run),
+    &Handler::Project(run),
 )
 .examples(&["vagga cp web:/app/coverage .", "vagga cp dump.sql db:/tmp/"])
 .details("\nUnlike Compose, this combines a stopped service's files with its newest image,\nand refuses a symlink as the destination of a download.\n")
-.flags(&[FOLLOW_LINK, ARCHIVE])
-.positionals(&[
-    path(
-        "source",
-        "SERVICE:PATH or a host path; DIR/. selects the contents of DIR",
-    ),
-    path(
-        "destination",
-        "SERVICE:PATH or a host path; on either side, - is a tar stream",
-    ),
-])
 .uncommon()
 .overridable();
 
-pub const REMOTE: BuiltinCommand = BuiltinCommand {
-    about: "Copy files from or to one running instance of a service",
-    handler: BuiltinCommandHandler::Standalone(run_remotely),
-    examples: &["vagga cp --on shop web:/app/uploads ."],
-    ..COMMAND
-};
+pub const REMOTE: BuiltinCommand = BuiltinCommand::new(
+    COMMAND.name,
+    "Copy files from or to one running instance of a service",
+    &Handler::Standalone(run_remotely),
+)
+.examples(&["vagga cp --on shop web:/app/uploads ."])
+.details(COMMAND.details)
+.overridable();
 
-fn request(parsed: &ParsedVaggaArgs) -> Result<CopyRequest<'_>, VaggaError> {
-    CopyRequest::parse(
-        parsed.positional(0),
-        parsed.positional(1),
-        parsed.has(FOLLOW_LINK.key),
-    )
-    .map_err(|message| COMMAND.usage_failure(message))
+fn request(options: &Options) -> Result<CopyRequest<'_>, VaggaError> {
+    CopyRequest::parse(&options.source, &options.destination, options.follow_link)
+        .map_err(|message| COMMAND.usage_failure(message))
 }
 
-fn exit_code(parsed: &ParsedVaggaArgs, result: std::io::Result<()>) -> Result<u8, VaggaError> {
+fn exit_code(options: &Options, result: std::io::Result<()>) -> Result<u8, VaggaError> {
     result.map(|()| 0).map_err(|e| {
         VaggaError::new(format!(
             "cannot copy {} to {}: {e}",
-            parsed.positional(0),
-            parsed.positional(1)
+            options.source, options.destination
         ))
         .with_exit(1)
     })
 }
 
-fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
-    let request = request(parsed)?;
+fn run(project: &VaggaProject, _: &VaggaGlobalOptions, options: Options) -> Result<u8, VaggaError> {
+    let request = request(&options)?;
     let container = match exec::init_pid(project, request.service) {
         Ok(pid) => Container::Running(pid),
         Err(failure) => Container::Stopped(Box::new(stopped_root(project, request.service)?.ok_or(failure)?)),
     };
-    exit_code(parsed, local::copy(&request, &container, parsed.has(ARCHIVE.key)))
+    exit_code(&options, local::copy(&request, &container, options.archive))
 }
 
 /// Returns `None` unless `name` is a Compose service that has a record and is certainly not running.
@@ -115,9 +94,9 @@ fn stopped_root(project: &VaggaProject, name: &str) -> Result<Option<StoppedServ
         .transpose()
 }
 
-fn run_remotely(globals: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
-    let request = request(parsed)?;
+fn run_remotely(globals: &VaggaGlobalOptions, options: Options) -> Result<u8, VaggaError> {
+    let request = request(&options)?;
     let application = application::application(globals, COMMAND.name)?;
     let verwalter = VerwalterInvocation::new(&project::cluster_root(globals)?)?;
-    exit_code(parsed, remote::copy(&request, &verwalter, application))
+    exit_code(&options, remote::copy(&request, &verwalter, application))
 }

@@ -6,28 +6,31 @@ use std::time::Duration;
 
 use common::application::activity::{ApplicationActivity, InstanceActivity, table};
 use common::cli::refresh::print_or_refresh;
+use common::cli::{flag, options};
 
 use self::processes::ContainerSample;
-use super::application::JSON;
-use super::{
-    BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
-    VaggaGlobalOptions, VaggaProject, flag, ps,
-};
+use super::{BuiltinCommand, Handler, VaggaError, VaggaGlobalOptions, VaggaProject, ps};
+use crate::table::JSON;
 
 /// The time over which CPU usage is measured.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
 
-const NO_STREAM: VaggaCliOptionSpec = flag(&["--no-stream"], "Print once, even on a terminal");
+options! {
+    struct Options {
+        json: bool = JSON,
+        /// Print once, even on a terminal
+        no_stream: bool = flag(&["--no-stream"]),
+        names: Vec<String> = ps::NAMES,
+    }
+}
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "top",
     "Show the CPU usage and memory of services, and what they are waiting for",
-    BuiltinCommandHandler::Project(run),
+    &Handler::Project(run),
 )
 .examples(&["vagga top", "vagga top --no-stream worker", "vagga top --on shop"])
 .details(include_str!("help.txt"))
-.flags(&[JSON, NO_STREAM])
-.positionals(&[ps::NAMES])
 .uncommon()
 .overridable();
 
@@ -38,14 +41,13 @@ pub const STATS: BuiltinCommand = BuiltinCommand {
     ..COMMAND
 };
 
-fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
-    let is_json = parsed.has(JSON.key);
-    print_or_refresh(is_json || parsed.has(NO_STREAM.key), VaggaError::new, || {
-        let activity = measure(project, &parsed.positionals)?;
-        if is_json {
+fn run(project: &VaggaProject, _: &VaggaGlobalOptions, options: Options) -> Result<u8, VaggaError> {
+    print_or_refresh(options.json || options.no_stream, VaggaError::new, || {
+        let activity = measure(project, &options.names)?;
+        if options.json {
             return Ok(format!("{:#}\n", serde_json::json!(activity)));
         }
-        if activity.instances.is_empty() && parsed.positionals.is_empty() {
+        if activity.instances.is_empty() && options.names.is_empty() {
             return Ok("no services are running here; for a deployed application, add --on APP\n".into());
         }
         let problems: String = activity

@@ -381,7 +381,7 @@ fn settings(options: &VerwalterDaemonOptions) -> ImageDistributionSettings {
         storage: options.storage.clone(),
         schedule: disk::path(&options.storage),
         address: listen_address(options),
-        binds_localhost: options.is_in_mesh,
+        binds_localhost: options.mesh.is_some(),
         hostname: options.hostname.clone(),
         zone: options.zone.clone(),
         cluster: options.cluster.clone(),
