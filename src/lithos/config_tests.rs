@@ -1,5 +1,7 @@
 //! Tests of the YAML syntax and of each kind of lithos configuration file.
 
+use std::path::Path;
+
 use common::config::write::to_yaml;
 use common::config::{ConfigDiagnosticList, ConfigValueSchema};
 use common::lithos_config::network::IpNetwork;

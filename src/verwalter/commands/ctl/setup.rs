@@ -19,7 +19,6 @@ use cluster::{ClusterSecretKey, KEY_FILE};
 use common::config::write::to_yaml;
 use common::lithos_config::master::LithosDirectories;
 use rustc_serialize::hex::ToHex;
-use serde_json::Value;
 use sys::fs::replace;
 use sys::random;
 use verwalter_model::api::{ClusterNode, DaemonResource, NodeStatus};
