@@ -186,12 +186,12 @@ impl YamlWriter<'_> {
 pub fn entries<'a>(value: &'a Value, kind: &'a ConfigValueSchema) -> Vec<Entry<'a>> {
     let (rule, item) = match kind {
         ConfigValueSchema::Structure(structure) => {
-            let written = |key: &'a ConfigKeySchema| {
+            let written = |key: &'static ConfigKeySchema| {
                 let value = value.get(key.name)?;
                 (key.is_always_written || !is_default(key, value))
                     .then(|| (dashed(key.name), value, &key.kind))
             };
-            return structure.iter().filter_map(|key| written(key)).collect();
+            return structure.iter().filter_map(written).collect();
         }
         ConfigValueSchema::Map(rule, item) => (*rule, *item),
         ConfigValueSchema::Anything => (YamlMappingKeyConstraint::Any, kind),
