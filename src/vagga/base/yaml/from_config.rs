@@ -50,6 +50,11 @@ fn convert(value: &Value, kind: &ConfigValueSchema) -> GeneratedYamlValue {
         (_, Value::String(text)) if !matches!(kind, ConfigValueSchema::Choice(_)) => {
             GeneratedYamlValue::text(text)
         }
+        (ConfigValueSchema::Duration { .. }, _)
+            if let Some(millis) = value.as_u64().filter(|n| n % 1000 == 0) =>
+        {
+            GeneratedYamlValue::Plain(format!("{}s", millis / 1000))
+        }
         _ => GeneratedYamlValue::Plain(scalar(value, kind)),
     }
 }

@@ -202,7 +202,7 @@ fn format_inline(yaml: &GeneratedYamlValue, in_flow: bool) -> Option<String> {
             let items: Option<Vec<String>> = items
                 .iter()
                 .map(|item| match item {
-                    GeneratedYamlValue::Text(_) => format_inline(item, true),
+                    GeneratedYamlValue::Text(_) | GeneratedYamlValue::Plain(_) => format_inline(item, true),
                     _ => None,
                 })
                 .collect();
