@@ -485,7 +485,8 @@ impl<'a> PasswordLinks<'a> {
             if is_literal(index, "command entrypoint", &format!("{:?}", info.run)) {
                 return Some(format!("the command line of {}", process.name));
             }
-            if is_literal(index, "healthcheck", &format!("{:?}", info.checks)) {
+            let checks = (&info.checks.healthcheck, &info.checks.ready, &info.checks.health);
+            if is_literal(index, "healthcheck", &format!("{checks:?}")) {
                 return Some(format!("the health check of {}", process.name));
             }
         }
