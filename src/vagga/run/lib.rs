@@ -235,15 +235,9 @@ fn run_with_control_socket(
 
 /// Returns the highest `expect-inotify-limit` of the command and its services.
 fn inotify_limit(command: &ProjectCommandConfig) -> Option<u64> {
-    let children = match command {
-        ProjectCommandConfig::Supervise(group) => Some(group.children.values()),
-        _ => None,
-    };
-    let limits = children
-        .into_iter()
-        .flatten()
-        .map(|c| c.info().common.expect_inotify_limit);
-    limits
+    let specs = command.specs().into_iter();
+    specs
+        .map(|(_, spec)| spec.common.expect_inotify_limit)
         .chain([command.common().expect_inotify_limit])
         .flatten()
         .max()

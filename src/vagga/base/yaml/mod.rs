@@ -54,20 +54,6 @@ impl GeneratedYamlValue {
         GeneratedYamlValue::Text(text.into())
     }
 
-    /// Creates an unquoted scalar.
-    pub fn plain(word: &'static str) -> GeneratedYamlValue {
-        GeneratedYamlValue::Plain(word.into())
-    }
-
-    pub fn number(number: u64) -> GeneratedYamlValue {
-        GeneratedYamlValue::Plain(number.to_string())
-    }
-
-    /// Creates an octal integer, as used for permission bits.
-    pub fn octal(number: u32) -> GeneratedYamlValue {
-        GeneratedYamlValue::Plain(format!("0o{number:o}"))
-    }
-
     pub fn boolean(value: bool) -> GeneratedYamlValue {
         GeneratedYamlValue::Plain(value.to_string())
     }
@@ -80,11 +66,6 @@ impl GeneratedYamlValue {
             .into_iter()
             .map(|(key, value)| GeneratedYamlMappingEntry::new(key, value));
         GeneratedYamlValue::Map(entries.collect())
-    }
-
-    /// Creates a mapping with the tag `!tag`.
-    pub fn tagged_map(tag: &'static str, pairs: Vec<(&str, GeneratedYamlValue)>) -> GeneratedYamlValue {
-        GeneratedYamlValue::tagged(tag, GeneratedYamlValue::map(pairs))
     }
 
     /// Creates a sequence of strings.

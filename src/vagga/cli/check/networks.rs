@@ -38,14 +38,9 @@ fn all_prerequisites<'a>(config: &'a ProjectConfig, command: &'a ProjectCommandC
     let mut visited = BTreeSet::new();
     let mut pending = vec![command];
     while let Some(command) = pending.pop() {
-        let children = match command {
-            ProjectCommandConfig::Supervise(group) => {
-                group.children.values().map(|c| &c.info().common).collect()
-            }
-            _ => Vec::new(),
-        };
-        let names = children
-            .into_iter()
+        let specs = command.specs().into_iter();
+        let names = specs
+            .map(|(_, spec)| &spec.common)
             .chain([command.common()])
             .flat_map(|c| &c.prerequisites);
         for (name, command) in names.filter_map(|name_or_alias| config.command(name_or_alias)) {

@@ -7,7 +7,7 @@ use std::path::{Component, Path, PathBuf};
 use common::config::document::symlink_escape_message;
 use sys::path::{ConfinedRootDir, is_escape_error};
 use vagga_project::config::references::{ConfigKeyPath, ConfigProblemSeverity, ConfigValidationProblem};
-use vagga_project::config::{ProjectCommandConfig, ProjectConfig, VaggaVolumeConfig};
+use vagga_project::config::{ProjectConfig, VaggaVolumeConfig};
 
 pub fn lint_paths(config: &ProjectConfig, root: &Path, findings: &mut Vec<ConfigValidationProblem>) {
     let Ok(project_root) = ConfinedRootDir::open(root) else {
@@ -105,15 +105,10 @@ pub(super) fn volumes(config: &ProjectConfig) -> Vec<(ConfigKeyPath, &BTreeMap<P
         .collect();
     for (name, command) in &config.commands {
         let trail = ConfigKeyPath::new("commands", name);
-        match command {
-            ProjectCommandConfig::Command(info) => all.push((trail, &info.volumes)),
-            ProjectCommandConfig::Supervise(group) => {
-                let trail = trail.join("children");
-                let children = group.children.iter();
-                all.extend(children.map(|(child, c)| (trail.join(child), &c.info().volumes)));
-            }
-            ProjectCommandConfig::CapsuleCommand(_) => {}
-        }
+        all.extend(command.specs().into_iter().map(|(service, spec)| match service {
+            Some(service) => (trail.join("children").join(service), &spec.volumes),
+            None => (trail.clone(), &spec.volumes),
+        }));
     }
     all
 }

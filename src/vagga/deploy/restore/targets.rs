@@ -7,9 +7,8 @@ use common::application::process::DeployedApplication;
 use sys::fs::FileKind;
 use vagga_base::anonymous_volume::AnonymousVolumeOwner;
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
-use vagga_project::config::{
-    ProjectCommandConfig, ProjectConfig, ServiceSpec, VaggaProject, VaggaVolumeConfig,
-};
+use vagga_project::config::volume_usage::specs_with_volume_owners;
+use vagga_project::config::{ProjectConfig, ServiceSpec, VaggaProject, VaggaVolumeConfig};
 use vagga_project::images::build;
 use vagga_project::storage::{ImageStartupConfig, ProjectStorage};
 use vagga_run::setup::storage_path::ConfinedStoragePath;
@@ -79,33 +78,18 @@ impl<'a> DevelopmentService<'a> {
     }
 }
 
-fn services<'a>(config: &'a ProjectConfig) -> Vec<DevelopmentService<'a>> {
-    let mut all = Vec::new();
-    let mut add = |name: &'a str, volume_owner, info: &'a ServiceSpec| {
-        let inherited = config
-            .containers
-            .get(&info.container)
-            .into_iter()
-            .flat_map(|container| &container.volumes);
-        all.push(DevelopmentService {
+fn services(config: &ProjectConfig) -> Vec<DevelopmentService<'_>> {
+    let services = specs_with_volume_owners(config).map(|(name, volume_owner, info)| {
+        let container = config.containers.get(&info.container);
+        let inherited = container.into_iter().flat_map(|container| &container.volumes);
+        DevelopmentService {
             name,
             volume_owner,
             info,
             mounts: inherited.chain(&info.volumes).collect(),
-        });
-    };
-    for (name, command) in &config.commands {
-        match command {
-            ProjectCommandConfig::Command(info) => add(name, AnonymousVolumeOwner::command(name), info),
-            ProjectCommandConfig::Supervise(group) => {
-                for (child, service) in &group.children {
-                    add(child, AnonymousVolumeOwner::service(name, child), service.info());
-                }
-            }
-            ProjectCommandConfig::CapsuleCommand(_) => {}
         }
-    }
-    all
+    });
+    services.collect()
 }
 
 pub fn volumes_dir(project: &VaggaProject, storage: &ProjectStorage) -> ConfinedStoragePath {

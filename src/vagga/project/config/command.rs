@@ -129,6 +129,18 @@ impl ProjectCommandConfig {
             ProjectCommandConfig::CapsuleCommand(c) => &c.common,
         }
     }
+
+    /// Returns what the command runs in containers: itself, or the services of its group with their names.
+    pub fn specs(&self) -> Vec<(Option<&str>, &ServiceSpec)> {
+        match self {
+            ProjectCommandConfig::Command(spec) => vec![(None, spec)],
+            ProjectCommandConfig::Supervise(group) => {
+                let children = group.children.iter();
+                Vec::from_iter(children.map(|(name, child)| (Some(name.as_str()), child.info())))
+            }
+            ProjectCommandConfig::CapsuleCommand(_) => Vec::new(),
+        }
+    }
 }
 
 impl ServiceCommandConfig {

@@ -298,11 +298,8 @@ fn volume_findings(
 /// Returns the configuration of every process that runs in a container: all top-level commands and the
 /// services of all service groups.
 pub fn processes(config: &ProjectConfig) -> impl Iterator<Item = &ServiceSpec> {
-    config.commands.values().flat_map(|command| match command {
-        ProjectCommandConfig::Command(info) => vec![info],
-        ProjectCommandConfig::Supervise(group) => group.children.values().map(|c| c.info()).collect(),
-        ProjectCommandConfig::CapsuleCommand(_) => Vec::new(),
-    })
+    let specs = config.commands.values().flat_map(ProjectCommandConfig::specs);
+    specs.map(|(_, spec)| spec)
 }
 
 /// Returns the volumes of all commands and containers.

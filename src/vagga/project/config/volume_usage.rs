@@ -1,10 +1,10 @@
 //! Finds the persistent volumes that a configuration uses.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use vagga_base::anonymous_volume::AnonymousVolumeOwner;
 
-use super::{CommandScriptOrArgv, ProjectCommandConfig, ProjectConfig, ServiceSpec, VaggaVolumeConfig};
+use super::{CommandScriptOrArgv, ProjectConfig, ServiceSpec, VaggaVolumeConfig, references};
 
 /// Returns whether the configuration mounts the volume `key`, or an image of it may declare that volume.
 pub fn is_volume_used(config: &ProjectConfig, key: &str) -> bool {
@@ -14,15 +14,7 @@ pub fn is_volume_used(config: &ProjectConfig, key: &str) -> bool {
 
 /// Returns the names of the persistent volumes that any container or command refers to.
 pub fn referenced_volumes(config: &ProjectConfig) -> BTreeSet<String> {
-    let container_volumes = config.containers.values().map(|c| &c.volumes);
-    let command_volumes = config.commands.values().flat_map(|command| match command {
-        ProjectCommandConfig::Command(c) => vec![&c.volumes],
-        ProjectCommandConfig::Supervise(s) => s.children.values().map(|c| &c.info().volumes).collect(),
-        ProjectCommandConfig::CapsuleCommand(_) => Vec::new(),
-    });
-    container_volumes
-        .chain(command_volumes)
-        .flat_map(BTreeMap::values)
+    references::volumes(config)
         .filter_map(|volume| match volume {
             VaggaVolumeConfig::Persistent(p) => Some(p.name.clone()),
             _ => None,
@@ -33,22 +25,23 @@ pub fn referenced_volumes(config: &ProjectConfig) -> BTreeSet<String> {
 /// Returns the commands and services that get persistent volumes for the `VOLUME` paths that their images
 /// declare. Reads only the configuration, because the images may have been removed.
 fn image_volume_owners(config: &ProjectConfig) -> Vec<AnonymousVolumeOwner<'_>> {
-    let runs_image = |info: &ServiceSpec| matches!(info.run, CommandScriptOrArgv::Image(_));
-    let mut owners = Vec::new();
-    for (name, command) in &config.commands {
-        match command {
-            ProjectCommandConfig::Command(info) if runs_image(info) => {
-                owners.push(AnonymousVolumeOwner::command(name))
-            }
-            ProjectCommandConfig::Supervise(group) => {
-                let services = group
-                    .children
-                    .iter()
-                    .filter(|(_, child)| runs_image(child.info()));
-                owners.extend(services.map(|(service, _)| AnonymousVolumeOwner::service(name, service)));
-            }
-            _ => {}
-        }
-    }
-    owners
+    specs_with_volume_owners(config)
+        .filter(|(_, _, spec)| matches!(spec.run, CommandScriptOrArgv::Image(_)))
+        .map(|(_, owner, _)| owner)
+        .collect()
+}
+
+/// Returns each command and service with its name and the owner of its anonymous volumes.
+pub fn specs_with_volume_owners(
+    config: &ProjectConfig,
+) -> impl Iterator<Item = (&str, AnonymousVolumeOwner<'_>, &ServiceSpec)> {
+    config.commands.iter().flat_map(|(name, command)| {
+        command
+            .specs()
+            .into_iter()
+            .map(move |(service, spec)| match service {
+                Some(service) => (service, AnonymousVolumeOwner::service(name, service), spec),
+                None => (name.as_str(), AnonymousVolumeOwner::command(name), spec),
+            })
+    })
 }
