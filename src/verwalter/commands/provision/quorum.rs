@@ -2,13 +2,13 @@
 //!
 //! The nodes stay in the member list and keep their keys, so they rejoin when they boot.
 
-use common::cli::output::{print_line, print_stderr};
+use common::cli::output::print_line;
 use common::cli::{CliProgramSpec, flag, options, positional};
 use sys::time::UnixTime;
 use verwalter_model::failure::{CommandFailure, run_command};
 
 use super::server::SetupServer;
-use super::wait::{wait_for_leader, wait_until};
+use super::wait::{wait_for_leader, wait_for_removal, wait_until};
 use crate::cluster_directory::apply::OwnedCluster;
 use crate::cluster_directory::clusters;
 use crate::prompt::confirm;
@@ -65,12 +65,9 @@ fn find_survivors(cluster: &OwnedCluster, lost: &[String]) -> Result<Vec<SetupSe
     cluster.require_nodes()?;
     let listed = &cluster.inventory.nodes;
     let mut running = Vec::new();
-    for node in listed.iter().filter(|node| !lost.contains(&node.name)) {
-        match SetupServer::probe(&node.ssh) {
-            Ok(server) if !server.is_member() || server.name != node.name => {}
-            Ok(server) if server.values("stopped").any(|unit| unit == "verwalter") => {}
-            Ok(server) => running.push((server.mesh_state()?, server)),
-            Err(reason) => print_stderr(&format!("Warning: {}: {reason}\n", node.name)),
+    for server in SetupServer::probe_members(listed.iter().filter(|node| !lost.contains(&node.name))) {
+        if !server.is_verwalter_stopped() {
+            running.push((server.mesh_state()?, server));
         }
     }
     let is_known = |name: &String| {
@@ -132,17 +129,7 @@ fn exclude(survivors: &[SetupServer], lost: &[String]) -> Result<String, String>
             .map_err(|e| format!("{}: {e}", server.name))?;
     }
     for (server, name) in pairs() {
-        wait_until(
-            &format!(
-                "{} still lists {name}; run `cantal remove-host {name}` there",
-                server.name
-            ),
-            || {
-                // The removal fails if another survivor has already announced it.
-                let _ = server.remove_peer(name);
-                Ok(!server.mesh_state()?.peer_names.contains(name))
-            },
-        )?;
+        wait_for_removal(server, name)?;
     }
     wait_for_leader(survivors)
 }

@@ -15,7 +15,7 @@ use verwalter_node::mesh::{MemberList, MeshStage};
 use super::node_backups::NodeBackups;
 use super::server::SetupServer;
 use super::setup::secrets_key;
-use super::wait::{wait_for_leader, wait_until};
+use super::wait::{wait_for_leader, wait_for_removal};
 use super::{backup_nodes, members, rotate_key};
 use crate::cluster_directory::{clusters, vagga_settings};
 use crate::inventory::ClusterInventory;
@@ -178,15 +178,8 @@ impl NodeRemoval {
             inventory.set_owner_key(path)?;
         }
         let owner = inventory.load_owner_key()?;
-        let (mut target, mut others) = (None, Vec::new());
-        for node in &inventory.nodes {
-            match SetupServer::probe(&node.ssh) {
-                Ok(server) if !server.is_member() || server.name != node.name => {}
-                Ok(server) if node.name == name => target = Some(server),
-                Ok(server) => others.push(server),
-                Err(reason) => print_stderr(&format!("Warning: {}: {reason}\n", node.name)),
-            }
-        }
+        let mut others = SetupServer::probe_members(&inventory.nodes);
+        let target = others.extract_if(.., |server| server.name == name).last();
         let list = members::read(&others, &owner)?.filter(|list| list.stage != MeshStage::Open);
         let is_listed = |list: &MemberList| {
             list.member(name).is_some() || list.removed.iter().any(|old| old.name == name)
@@ -199,7 +192,7 @@ impl NodeRemoval {
         // An old checkout may name a server that was removed, and which must not get the new cluster key.
         others.retain(|server| match &list {
             Some(list) => server.is_in(list),
-            None => !server.values("stopped").any(|unit| unit == "verwalter"),
+            None => !server.is_verwalter_stopped(),
         });
         let Some(first) = others.first() else {
             return Err(format!(
@@ -274,18 +267,8 @@ impl NodeRemoval {
             list.needs_key_rotation = false;
             members::publish(list, &mut self.others, &self.owner)?;
         }
-        // cantal refuses to remove a node until it has been unreachable for 20 seconds.
         for server in &self.others {
-            wait_until(
-                &format!(
-                    "{} still lists {name}; run `cantal remove-host {name}` there",
-                    server.name
-                ),
-                || {
-                    let _ = server.remove_peer(name);
-                    Ok(!server.mesh_state()?.peer_names.contains(name))
-                },
-            )?;
+            wait_for_removal(server, name)?;
         }
         wait_for_leader(&self.others)?;
         let mut inventory = ClusterInventory::read(&self.directory)?;

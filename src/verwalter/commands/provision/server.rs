@@ -92,6 +92,21 @@ impl SetupServer {
         Ok(server)
     }
 
+    /// Returns those of `nodes` that still are cluster members under their name. Warns about unreachable ones.
+    pub fn probe_members<'a>(nodes: impl IntoIterator<Item = &'a InventoryNode>) -> Vec<SetupServer> {
+        let members = nodes.into_iter().filter_map(|node| {
+            SetupServer::probe(&node.ssh)
+                .inspect_err(|reason| print_stderr(&format!("Warning: {}: {reason}\n", node.name)))
+                .ok()
+                .filter(|server| server.is_member() && server.name == node.name)
+        });
+        members.collect()
+    }
+
+    pub fn is_verwalter_stopped(&self) -> bool {
+        self.values("stopped").any(|unit| unit == "verwalter")
+    }
+
     pub fn refresh(&mut self) -> Result<(), String> {
         let programs = REQUIRED_PROGRAMS.map(|program| program.name).join(" ");
         let script = format!(

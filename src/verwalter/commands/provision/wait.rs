@@ -32,6 +32,19 @@ pub fn wait_for_cantal(server: &SetupServer) -> Result<(), String> {
     })
 }
 
+/// Removes the node `name` from the peers of `server`. cantal refuses that until the node has been unreachable for 20
+/// seconds, and if another node has already announced the removal.
+pub fn wait_for_removal(server: &SetupServer, name: &str) -> Result<(), String> {
+    let problem = format!(
+        "{} still lists {name}; run `cantal remove-host {name}` there",
+        server.name
+    );
+    wait_until(&problem, || {
+        let _ = server.remove_peer(name);
+        Ok(!server.mesh_state()?.peer_names.iter().any(|peer| peer == name))
+    })
+}
+
 /// Waits until all `servers` report the same leader, and returns its name.
 pub fn wait_for_leader(servers: &[SetupServer]) -> Result<String, String> {
     let mut leaders = Vec::new();

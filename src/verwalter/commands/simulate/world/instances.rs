@@ -58,25 +58,25 @@ impl SimulatedCluster {
         Ok(())
     }
 
-    /// Returns a warning if the schedule of a running node is malformed, so that parts of it are ignored.
-    pub fn structure_warning(&self) -> Option<String> {
+    /// Returns the data of each schedule that a running node has. Most nodes share one schedule.
+    fn active_schedules(&self) -> impl Iterator<Item = &Map<String, Value>> {
         let running_nodes = self.nodes.iter().filter(|node| node.is_up);
-        // Most nodes share the same schedule, so check each schedule only once.
         let mut seen = BTreeSet::new();
         running_nodes
             .filter_map(|node| node.schedule.as_ref())
-            .filter(|schedule| seen.insert(Rc::as_ptr(schedule)))
-            .find_map(|schedule| roles::structure_warning(schedule.data()))
+            .filter(move |schedule| seen.insert(Rc::as_ptr(schedule)))
+            .map(|schedule| schedule.data())
+    }
+
+    /// Returns a warning if the schedule of a running node is malformed, so that parts of it are ignored.
+    pub fn structure_warning(&self) -> Option<String> {
+        self.active_schedules().find_map(roles::structure_warning)
     }
 
     /// Returns the problems that the active schedules report, one line each.
     pub fn problems(&self) -> BTreeSet<String> {
-        let running_nodes = self.nodes.iter().filter(|node| node.is_up);
-        let mut seen = BTreeSet::new();
-        running_nodes
-            .filter_map(|node| node.schedule.as_ref())
-            .filter(|schedule| seen.insert(Rc::as_ptr(schedule)))
-            .flat_map(|schedule| roles::problems(schedule.data()))
+        self.active_schedules()
+            .flat_map(roles::problems)
             .map(|(subject, reason)| {
                 format!("! {}\n", sanitize_for_terminal(&format!("{subject}: {reason}")))
             })
