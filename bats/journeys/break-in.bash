@@ -111,7 +111,9 @@ replace_everything() {
     before=$(cat shop.deploy.yaml; instances 'web|db')
     contains "$(opened_by_old_disk)" leaked
     shop secret SECRET_KEY <<<leaked
-    contains "$(shop deploy 2>&1)" 'a retired secrets key decrypts DATABASE_URL, LOG_LEVEL, POSTGRES_PASSWORD, SECRET_KEY'
+    run -0 shop deploy
+    contains "$output" 'a retired secrets key decrypts DATABASE_URL, LOG_LEVEL, POSTGRES_PASSWORD, SECRET_KEY'
+    not contains "$output" '] COPY'
     [ "$(cat shop.deploy.yaml; instances 'web|db')" = "$before" ]
 
     shop secret SECRET_KEY <<<fresh

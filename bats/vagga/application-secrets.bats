@@ -491,6 +491,7 @@ END
     before=$(recorded staged/files; recorded copied/files)
     rm .env api/.env api/dump.sql
     deploy
+    lacks "$stderr" '] RUN'
     diff <(recorded staged/files; recorded copied/files) - <<< "$before"
     has_no_clear_text() { [ "$(ls "$TMPDIR"/vagga-releases-*/*/ | xargs)" = 'checkout encrypted' ]; }
     for signal in TERM KILL; do
@@ -568,6 +569,7 @@ YAML
     run -1 grep -rls -e server-one -e server-db . "$XDG_DATA_HOME" "$TMPDIR"/vagga-releases-* "$RECORD"/{release.json,web/web.yaml}
     deploy
     [ "$(exported web /page)" = "$page" ]
+    lacks "$stderr" 'RUN echo'
     vagga --on shop _secret API_TOKEN <<< server-two
     deploy
     contains "$(exported web /page)" server-two

@@ -86,13 +86,8 @@ impl ReleaseBuildInputs {
             steps.any(|step| reads_secret(&project, step))
         });
         let public = ProjectStorage::open(&project)?;
-        let private = (!private_containers.is_empty()).then(|| {
-            let key = file.fingerprints.newest_key().ok_or_else(|| {
-                VaggaError::new("the nodes have no secrets key")
-                    .with_hint("run `verwalter setup` to install it")
-            })?;
-            PrivateBuildStorage::open(&public, &project.root, target, key)
-        });
+        let private = (!private_containers.is_empty())
+            .then(|| PrivateBuildStorage::open(&public, &project.root, target, &file.fingerprints));
         let mut inputs = ReleaseBuildInputs {
             project,
             private: private.transpose()?,

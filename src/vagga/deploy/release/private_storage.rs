@@ -7,6 +7,7 @@ use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
+use common::secrets::SecretFingerprints;
 use sys::fs::{FileLock, lock};
 use sys::process::{self, ChildWaitOptions, ForkParentOrChild, NamespaceFlags};
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
@@ -33,22 +34,34 @@ impl PrivateBuildStorage {
         public: &ProjectStorage,
         project: &Path,
         application: &str,
-        key: &str,
+        fingerprints: &SecretFingerprints,
     ) -> Result<Self, VaggaError> {
+        let newest_key = fingerprints.newest_key().ok_or_else(|| {
+            VaggaError::new("the nodes have no secrets key").with_hint("run `verwalter setup` to install it")
+        })?;
         let storage = public.open_private(project)?;
         let caches = storage
             .base
             .with_file_name(ENCRYPTED_DIR)
             .join(application)
             .join(platform::target());
-        let key = format!("layer cache:{key}");
-        let cache = caches.join(format!("{:.16}", hash_strings::<sha2::Sha256>(["name", &key])));
-        // A killed deployment has left its storage, and a retired key has left its cache.
+        let cache_of = |key: &String| {
+            let key = format!("layer cache:{key}");
+            let name = format!("{:.16}", hash_strings::<sha2::Sha256>(["name", &key]));
+            (caches.join(name), key)
+        };
+        let (cache, key) = cache_of(newest_key);
+        let all_caches = fingerprints
+            .key
+            .iter()
+            .chain(&fingerprints.later_keys)
+            .map(cache_of);
+        let previous = all_caches.rev().find(|(dir, _)| dir.exists());
+        // A killed deployment has left its storage.
         let mut leftovers = directories_beside(&storage.base);
         leftovers.retain(|dir| {
             !dir.ends_with(ENCRYPTED_DIR) && matches!(lock(&lock_path(dir), true, false), Ok(Some(_)))
         });
-        leftovers.extend(directories_beside(&cache).into_iter().filter(|dir| *dir != cache));
         remove_with_locks(&leftovers)?;
         let private = PrivateBuildStorage {
             _lock: storage.lock_build(&storage.base, true)?,
@@ -62,9 +75,13 @@ impl PrivateBuildStorage {
             storage.create_dir(dir)?;
         }
         fs::create_dir_all(&private.cache).with_path("create", &private.cache)?;
-        private.convert("decrypt", || {
-            encrypted::restore(&private.cache, storage, &private.key)
-        })?;
+        if let Some((cache, key)) = previous {
+            private.convert("decrypt", || encrypted::restore(&cache, storage, &key))?;
+        }
+        // `save_layers` moves the layers of a retired key to the new cache.
+        let mut retired = directories_beside(&private.cache);
+        retired.retain(|dir| *dir != private.cache);
+        remove_trees(&retired)?;
         Ok(private)
     }
 

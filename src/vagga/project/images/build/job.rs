@@ -92,7 +92,8 @@ impl ContainerBuildJob<'_> {
         };
         let failure =
             VaggaError::new(format!("cannot build container {:?}: {reason}", self.name)).with_exit(code);
-        if self.dir.join("root").exists() {
+        // A private storage is removed when the deployment ends.
+        if self.dir.join("root").exists() && !self.storage.is_private {
             Err(failure.with_hint(format!(
                 "you can inspect the files of the unfinished build in {:?}",
                 self.dir.join("root")

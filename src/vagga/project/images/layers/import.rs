@@ -59,7 +59,8 @@ impl SourceCache {
     /// Returns the layers up to `key` that `own` lacks, lowest first. Returns `None` if one of them is unavailable,
     /// or if `own` has another build of the same step.
     fn missing_layers(&self, key: &str, own: &BuildLayerCache) -> Option<Vec<BuildLayerMetadata>> {
-        let top = store::load(&self.root, key)?;
+        // A decrypted layer of an earlier deployment rests on layers of the source.
+        let top = own.load(key).or_else(|| store::load(&self.root, key))?;
         let mut missing = Vec::new();
         for id in top.below.iter().chain([&top.id()]) {
             BuildLayerCacheKey::parse(&id.key).filter(|_| !self.failed.contains(id))?;

@@ -39,7 +39,8 @@ pub fn read(
         }
         Some(BuildSecretSource::Env(name)) => match b.project.variable(name)? {
             Some(value) => {
-                if is_in_copyable_env_file(b, context, &value) {
+                let copies_own_file = context.release.env_files().is_empty();
+                if copies_own_file && is_in_copyable_env_file(b, context, &value) {
                     b.progress.warn(&format!(
                         "{subject} is in .env, which `COPY .` would put into the image; add .env to .dockerignore"
                     ));
