@@ -58,6 +58,14 @@ PY
 }
 
 # bats test_tags=long
+@test "a rollback to the earlier secrets keeps the password that the database has" {
+    shop rollback "$ONE" --restore-secrets
+    shows one leaked first second
+    shop rollback "$THREE" --restore-secrets
+    shows three fresh file:fresh first second
+}
+
+# bats test_tags=long
 @test "a restart keeps the secrets of a restore, and their alert" {
     shop restore "$FIRST_BACKUP" --yes
     shop restart
@@ -79,4 +87,16 @@ PY
     sql 'drop table notes'
     shop restore --at "$second" --yes
     [ "$(sql 'table notes' | xargs)" = 'before after' ]
+}
+
+# bats test_tags=long
+@test "a restore fails if a client has another password in its image, and the manual's commands fix that" {
+    sed -i 's/ env_file: .env,//' compose.yaml
+    sed -i '1a . /app/.env' www/cgi-bin/state
+    commit_page baked
+    shop deploy
+    run -11 shop restore "$FIRST_BACKUP" --yes --data-only
+    contains "$output" "may refuse an image's value of DATABASE_URL"
+    rotate_password
+    shows baked fresh file:fresh first
 }

@@ -230,9 +230,10 @@ listing() { find "$1" -printf '%p %T@\n' | sort; }
     create_sftp_storage
     ssh-keygen -q -t ed25519 -N '' -f "$CLUSTER/home/second"
     chown --reference "$OWNER" "$CLUSTER"/home/second*
-    sed -i "s|^owners: \\[|&\"$(<"$CLUSTER/home/second.pub")\", |" "$CLUSTER/alpha/etc/verwalter/accept.yaml"
+    on alpha sed -i "/^owners:/{n;p;s|ssh-ed25519 [A-Za-z0-9+/=]*|$(cut -d ' ' -f 1,2 "$CLUSTER/home/second.pub")|}" /etc/verwalter/accept.yaml
     set_up --backup-to "$url"
     workstation verwalter rotate-key
+    [ "$(grep -c ^v2: cluster/secrets-key.encrypted)" = 2 ]
     first=$(newest_version shop)
     shop secret SECRET_KEY <<<replaced
     release two

@@ -126,16 +126,17 @@ fn preview_rollback(
     let names = join(&differences.replaced);
     let can_ask = !options.is_dry_run && std::io::stdin().is_terminal();
     let reason = format!("A later release has replaced the secret {names}.\n");
-    if names.is_empty()
-        || options.restores_secrets
-        || can_ask && ask_for_earlier_secrets(&reason).map_err(ReleaseUploadError::Fatal)?
+    if options.restores_secrets
+        || can_ask
+            && !names.is_empty()
+            && ask_for_earlier_secrets(&reason).map_err(ReleaseUploadError::Fatal)?
     {
         print_stderr(&differences.describe(true));
         return Ok(preview);
     }
     request.keeps_secrets = true;
     let preview = send_request(uploader, application, request)?;
-    print_stderr(&differences.describe(false));
+    print_stderr(&preview.secrets.as_ref().unwrap_or(&differences).describe(false));
     Ok(preview)
 }
 

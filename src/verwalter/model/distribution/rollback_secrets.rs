@@ -13,6 +13,8 @@ use crate::application::data::short_commit;
 /// The exit code of a restore whose image was built with a replaced secret.
 pub const EXIT_OUTDATED_IMAGE: i32 = 4;
 
+pub const PASSWORD_HINT: &str = "give the database the password of the deploy file, for example with `ALTER USER` through `vagga exec`, and deploy again";
+
 /// The name of each secret, with its fingerprint as the release spells it.
 pub type SecretIdentities = BTreeSet<(String, String)>;
 
@@ -28,6 +30,8 @@ pub struct SecretDifferences {
     pub built: BTreeSet<String>,
     /// The secrets that get the password of a restored database.
     pub passwords: BTreeSet<String>,
+    /// The logins in images that a restored database may refuse.
+    pub built_passwords: BTreeSet<String>,
     /// Whether the release of the restored data is gone, so that nothing was compared.
     pub has_unknown_passwords: bool,
 }
@@ -40,8 +44,8 @@ impl SecretDifferences {
         });
         format!(
             "nothing was changed, because an image of {version} was built with an earlier value of {}. To keep the current \
-             secrets, deploy {code} again with today's deploy file. To return to the earlier ones, pass --restore-secrets on \
-             the command line",
+             secrets, deploy {code} again with today's deploy file and --accept revert. To return to the earlier ones, pass \
+             --restore-secrets on the command line",
             join(&self.built)
         )
     }
@@ -69,6 +73,11 @@ impl SecretDifferences {
             "the restored database has another password, so it returns in",
             &self.passwords,
             "; if it has leaked, rotate it again",
+        );
+        text += &line(
+            "warning: the restored database may refuse an image's value of",
+            &self.built_passwords,
+            &format!("; {PASSWORD_HINT}"),
         );
         if self.has_unknown_passwords {
             text += "note: the current secrets stay. A restored database has its earlier passwords; if you have changed one \

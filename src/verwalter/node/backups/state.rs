@@ -184,7 +184,7 @@ impl BackupState {
     pub fn stored_backup(&self) -> Option<(&VolumeBackup, Vec<&str>)> {
         let backup = self.snapshot.as_ref()?;
         let stored = self.backups.iter().find(|stored| stored.id == backup.id)?;
-        Some((backup, stored.copies.keys().map(String::as_str).collect()))
+        Some((backup, stored.places()))
     }
 
     /// Returns whether the newest stored backup belongs to the `current` release.

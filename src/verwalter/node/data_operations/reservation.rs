@@ -68,7 +68,7 @@ impl DataSwitch<'_> {
         };
         if !is_recovery && !differences.built.is_empty() {
             let refusal = differences.refusal(&restore.release.version, restore.release.commit.as_deref());
-            let hint = "with --data-only, the running image stays";
+            let hint = "after that deployment, or to keep the running code, restore with --data-only";
             return Err(CommandFailure::outcome(EXIT_OUTDATED_IMAGE, refusal).with_next_step(hint));
         }
         print_stderr(&differences.describe(restore.choice.restores_secrets));
@@ -77,6 +77,7 @@ impl DataSwitch<'_> {
                 .wait_for_upload(version, |status| status.awaiting_data)?;
         }
         self.operation.restore.choice.substitute = substitute;
+        self.has_outdated_login = !is_recovery && !differences.built_passwords.is_empty();
         Ok(())
     }
 }

@@ -10,6 +10,7 @@ use verwalter_model::application::data::{
     RestoreDetails,
 };
 use verwalter_model::application::status::ApplicationStatus;
+use verwalter_model::distribution::rollback_secrets::PASSWORD_HINT;
 use verwalter_model::failure::{CommandFailure, CommandResult};
 use verwalter_model::ssh::progress::ProgressEvent;
 
@@ -36,6 +37,8 @@ pub struct DataSwitch<'a> {
     pub may_be_committed: bool,
     /// Whether the data that a restore replaces stays on this node's disk.
     pub can_be_undone: bool,
+    /// Whether an image has a password that the restored database may refuse, which a health check need not notice.
+    pub(super) has_outdated_login: bool,
 }
 
 impl<'a> DataSwitch<'a> {
@@ -60,6 +63,7 @@ impl<'a> DataSwitch<'a> {
             session,
             operation,
             may_be_committed: false,
+            has_outdated_login: false,
             can_be_undone: kind == DataOperationKind::Restore && !session.directory.has_copied_data(),
         })
     }
@@ -191,6 +195,12 @@ impl<'a> DataSwitch<'a> {
                 format!("the data is on {target}, but the services are not ready"),
             )
             .with_next_step(format!("see `vagga ps --on {application}`{hint}")));
+        }
+        if self.has_outdated_login {
+            let problem = format!(
+                "the data is on {target}, but an image has another password than the restored database"
+            );
+            return Err(CommandFailure::outcome(EXIT_NOT_READY, problem).with_next_step(PASSWORD_HINT));
         }
         let outcome = match self.session.status()?.data {
             Some(data) if !data.release.is_empty() => {

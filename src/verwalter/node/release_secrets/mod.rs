@@ -1,6 +1,6 @@
 //! Chooses the secrets of earlier code, in a rollback, a restore, a recovery and a rebuild.
 //!
-//! The code gets the current secrets, unless a person has asked for the earlier ones. A restored database and its clients
+//! The code gets the current secrets, unless a person has asked for the earlier ones. A database and its clients
 //! get the password of the data in either case. The caller decides whether an image with a replaced secret may start.
 
 mod migrate;
@@ -58,22 +58,29 @@ impl SecretsRule<'_> {
         let mut current = read(self.current)?;
         let mut earlier = original.clone();
         let mut differences = SecretDifferences::default();
+        // A rollback leaves the data alone.
+        let mut of_data = current.clone();
         if let Some(data) = data {
             let Some((writer, with_passwords)) = self.releases_of(data) else {
                 differences.has_unknown_passwords = true;
                 return Ok(differences);
             };
+            earlier = read(writer)?;
+            of_data = read(with_passwords)?;
+        }
+        if data.is_some() || self.restores_secrets {
             let passwords = RestoredPasswords {
                 keys: &keys,
                 application: &application,
-                of_data: &decode_processes(with_passwords)?.unwrap_or_default(),
-                volumes: &data.volumes,
+                of_data: &of_data,
+                volumes: &data.map(|data| data.volumes.clone()).unwrap_or_default(),
             };
-            earlier = read(writer)?;
             passwords.apply(&mut earlier)?;
             differences.passwords = passwords.apply(&mut current)?;
+            differences.built_passwords = passwords.only_in_images(&original, &fingerprints)?;
         }
-        differences.replaced = take_values(&mut earlier.clone(), &current, &fingerprints).replaced;
+        let replaced = take_values(&mut earlier.clone(), &current, &fingerprints).replaced;
+        differences.replaced = &replaced - &differences.passwords;
 
         let mut processes = original.clone();
         let source = if self.restores_secrets { &earlier } else { &current };

@@ -8,9 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use common::application::process::{ReleaseProcess, ReleaseProcesses};
 use common::application::{data_store, secret_file_id};
 use common::escape::{percent_decode, percent_encode};
-use common::secrets::credential_names::{engine, is_initial_password};
+use common::secrets::credential_names::{engine, is_database_credential, is_initial_password};
 use common::secrets::{self, Ed25519PrivateKey, SecretFingerprints};
-use verwalter_model::distribution::rollback_secrets::secret_name;
+use verwalter_model::distribution::rollback_secrets::{replaced_secrets, secret_name};
 
 /// The characters around a password in a connection string or a configuration file.
 const BEFORE_PASSWORD: &str = "=:'\"> \t";
@@ -108,6 +108,23 @@ impl RestoredPasswords<'_> {
             }
         }
         Ok(names)
+    }
+
+    /// Returns the outdated database credentials of the processes that get the restored password in no variable or file.
+    pub fn only_in_images(
+        &self,
+        code: &ReleaseProcesses,
+        fingerprints: &SecretFingerprints,
+    ) -> Result<BTreeSet<String>, String> {
+        let mut unchanged = code.clone();
+        if self.apply(&mut unchanged)?.is_empty() {
+            return Ok(BTreeSet::new());
+        }
+        unchanged.retain(|name, process| *process == code[name]);
+        let outdated = replaced_secrets(&unchanged, self.of_data, fingerprints);
+        let built = unchanged.into_values().flat_map(|process| process.built_secrets);
+        let logins = built.filter(|secret| is_database_credential(&secret.0) && outdated.contains(secret));
+        Ok(logins.map(|(name, _)| name).collect())
     }
 
     /// Returns the current and the restored text of each password that differs.

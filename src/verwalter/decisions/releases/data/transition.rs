@@ -123,6 +123,7 @@ impl ReleaseMachine<'_> {
             processes,
             variable_sets,
             candidate: self.state.candidate().clone(),
+            restores_secrets: choice.restores_secrets,
             original: (choice.with_release && choice.substitute.is_some()).then(|| wanted.version.clone()),
         }))
     }

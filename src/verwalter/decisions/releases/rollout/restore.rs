@@ -20,11 +20,16 @@ pub struct PendingRelease {
     /// The release that this one repeats with other secrets.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub original: Option<String>,
+    /// Whether a person has asked for the secrets that this release has.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub restores_secrets: bool,
 }
 
 impl ReleaseMachine<'_> {
     pub(super) fn install_release(&mut self, version: &str, release: PendingRelease) {
-        if let Some(uploaded) = self.input.uploaded.get(version) {
+        if release.restores_secrets {
+            self.rollout.replaced_secrets.clear();
+        } else if let Some(uploaded) = self.input.uploaded.get(version) {
             self.record_replaced_secrets(uploaded, false);
         }
         let (candidate, running) = (self.state.candidate.clone(), self.state.running.clone());

@@ -537,6 +537,21 @@ fn accept_index(
     Ok(true)
 }
 
+/// Checks `release` against its sandbox. This suffices for a copy that this node has made of a stored release.
+pub fn check_settings(
+    process: &ImageDistributionProcess,
+    release: &SignedReleaseManifest,
+    sandbox: &SandboxImageSettings,
+    by_owner: bool,
+) -> Result<(), String> {
+    let application = &release.manifest.application;
+    let settings = process.applications.get(application);
+    if let (None, Some(error)) = (settings, process.applications.errors.get(application)) {
+        return Err(error.clone());
+    }
+    release_rules::check_sandbox(release, settings, sandbox.has_image_keys(), by_owner)
+}
+
 pub fn check_application(
     process: &ImageDistributionProcess,
     release: &SignedReleaseManifest,
@@ -544,11 +559,8 @@ pub fn check_application(
     by_owner: bool,
 ) -> Result<(), String> {
     let (manifest, application) = (&release.manifest, &release.manifest.application);
+    check_settings(process, release, sandbox, by_owner)?;
     let settings = process.applications.get(application);
-    if let (None, Some(error)) = (settings, process.applications.errors.get(application)) {
-        return Err(error.clone());
-    }
-    release_rules::check_sandbox(release, settings, sandbox.has_image_keys(), by_owner)?;
     let kind = manifest.release().kind;
     let Some(version) = release.processes().and(kind.repeated_version()) else {
         let Some((settings, processes)) = settings.zip(release.processes()) else {

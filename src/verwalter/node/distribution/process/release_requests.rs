@@ -144,7 +144,7 @@ pub fn store(
         .sandbox(&process.rules, application)
         .map_err(|reason| (403, reason))?;
     deploy_api::check_base(process, release)?;
-    deploy_api::check_application(process, release, &sandbox, by_owner).map_err(|reason| (403, reason))?;
+    deploy_api::check_settings(process, release, &sandbox, by_owner).map_err(|reason| (403, reason))?;
     running_release::check_volumes(process, release, None)?;
     // The sandbox may have changed since the images arrived. Only a signature matters for a base image.
     let images = release.images().iter();

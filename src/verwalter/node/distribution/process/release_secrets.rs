@@ -2,7 +2,7 @@
 
 use cluster::ClockReading;
 use cluster::http::{HttpRequest, HttpResponse};
-use verwalter_model::application::data::{DataOperation, DataOperationKind};
+use verwalter_model::application::data::{DataOperation, DataOperationKind, short_commit};
 use verwalter_model::distribution::manifest::{ReleaseManifest, generate_version_name};
 use verwalter_model::distribution::messages::ApplicationReleaseHistory;
 use verwalter_model::distribution::release::{Release, ReleaseKind, repeatable_variables};
@@ -42,11 +42,20 @@ pub fn for_rollback(
         return Ok(SecretDifferences::default());
     };
     let differences = rule.apply(rollback, None)?;
+    let commit = rollback
+        .variables
+        .get("commit")
+        .and_then(|commit| commit.as_str());
+    if !differences.built_passwords.is_empty() {
+        return Err(format!(
+            "nothing was changed, because an image of {} has an earlier value of {}, which the database no longer accepts; \
+             deploy {} again with today's deploy file and --accept revert",
+            rollback.version,
+            join(&differences.built_passwords),
+            commit.map_or("its code".into(), short_commit),
+        ));
+    }
     if !differences.built.is_empty() {
-        let commit = rollback
-            .variables
-            .get("commit")
-            .and_then(|commit| commit.as_str());
         return Err(differences.refusal(&rollback.version, commit));
     }
     let settings = |release: &ReleaseManifest| {
