@@ -24,12 +24,12 @@ commands:
       base: !Command
         container: base
         run: !Image { command: [own], hide-project: true, map-user: true }
+        environ: { A: 1, B: 2 }
         write-mode: transient-hard-link-copy
         network: { ip: 172.23.0.3 }
-        environ: { A: 1, B: 2 }
       web: !Command
         container: base
         run: !Image { command: [own], hide-project: true, map-user: true }
+        environ: { A: 1, B: 3, C: 4 }
         write-mode: transient-hard-link-copy
         network: { ip: 172.23.0.4, ports: { 2000: 2000 } }
-        environ: { A: 1, B: 3, C: 4 }

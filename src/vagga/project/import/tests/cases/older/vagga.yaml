@@ -3,7 +3,7 @@
 containers:
   app:
     setup:
-    - !Dockerfile Dockerfile
+    - !Dockerfile
     auto-clean: true
   cache:
     setup:
@@ -29,8 +29,8 @@ commands:
       cache: !Command
         container: cache
         run: !Image { entrypoint: [/bin/serve, "--fast"], hide-project: true, map-user: true }
-        write-mode: transient-hard-link-copy
         work-dir: /srv
-        network: { ip: 172.23.0.3, hosts: { redis: 172.23.0.3 } }
         volumes:
           /scratch: !Tmpfs
+        write-mode: transient-hard-link-copy
+        network: { ip: 172.23.0.3, hosts: { redis: 172.23.0.3 } }

@@ -10,7 +10,7 @@ containers:
     auto-clean: true
   tools-image:
     setup:
-    - !Dockerfile Dockerfile
+    - !Dockerfile
     auto-clean: true
   web:
     setup:
@@ -25,22 +25,22 @@ commands:
       db: !Command
         container: db
         run: !Image { hide-project: true, map-user: true }
-        write-mode: transient-hard-link-copy
-        network: { ip: 172.23.0.2 }
         volumes:
           /data: !BindRW /work/base/data
+        write-mode: transient-hard-link-copy
+        network: { ip: 172.23.0.2 }
       # compose.yaml:9: secrets: the file key.txt does not exist; create it
       web: !Command
         container: web
         run: !Image { hide-project: true, map-user: true }
-        write-mode: transient-hard-link-copy
-        network: { ip: 172.23.0.3, ports: { 8000: 80 } }
         environ: { HASH: "$2a$14" }
         volumes:
-          /src: !BindRW /work
           /dev-files: !BindRW /work/dev
-          /run/secrets: !Tmpfs { files: { token: "it is $ecret", key: "" } }
+          /run/secrets: !Tmpfs { files: { key: "", token: "it is $ecret" } }
           /run/secrets/key: !BindRO /work/key.txt
+          /src: !BindRW /work
+        write-mode: transient-hard-link-copy
+        network: { ip: 172.23.0.3, ports: { 8000: 80 } }
   up-never: !Supervise
     description: Also run the services of the profile never
     mode: keep-running

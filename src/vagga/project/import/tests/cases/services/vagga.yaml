@@ -35,46 +35,46 @@ commands:
           command: [npm, run, dev, "--", "--title", "two words"]
           hide-project: true
           map-user: true
-        write-mode: transient-hard-link-copy
-        network:
-          ip: 172.23.0.2
-          ports: { 8082: 3000, 9229: 9229, 9090: 9090, 9091: 9091 }
-          udp-ports: { 5353: 53 }
         environ:
           DATABASE: "postgres://shop:it is $ecret@db/shop"
-          PRICE: "5$"
           DEBUG: "shop:*"
           MISSING: ""
+          PRICE: "5$"
         volumes:
           /app: !BindRW /work/app
           /app/node_modules: !Persistent up.web.app-node_modules.fa11bf5a
           /data/uploads: !Persistent uploads
+        write-mode: transient-hard-link-copy
         after: [db, migrate]
+        network:
+          ip: 172.23.0.2
+          ports: { 8082: 3000, 9090: 9090, 9091: 9091, 9229: 9229 }
+          udp-ports: { 5353: 53 }
       # compose.yaml:44: logging has no effect in development
       migrate: !Command
         container: web
         run: !Image { command: [npm, run, migrate], hide-project: true, map-user: true }
         write-mode: transient-hard-link-copy
-        network: { ip: 172.23.0.3 }
-        max-restarts: 3
         after-start: [db]
         job: true
         restart: on-failure
+        max-restarts: 3
+        network: { ip: 172.23.0.3 }
       # compose.yaml:63: secrets: the file ./db/key.txt does not exist; create it
       db: !Command
         container: db
         run: !Image { user: postgres, hide-project: true, map-user: true }
-        write-mode: transient-hard-link-copy
-        network: { ip: 172.23.0.4, hosts: { shop-db: 172.23.0.4 } }
-        environ: { POSTGRES_USER: shop, POSTGRES_PASSWORD: "it is $ecret" }
+        environ: { POSTGRES_PASSWORD: "it is $ecret", POSTGRES_USER: shop }
         volumes:
-          /var/lib/postgresql/data: !Persistent data
+          /dev/shm: !Tmpfs { size: 268435456 }
           /docker-entrypoint-initdb.d/init.sql: !BindRO /work/db/init.sql
           /run/secrets/key: !BindRO /work/db/key.txt
-          /dev/shm: !Tmpfs { size: 256Mi }
+          /var/lib/postgresql/data: !Persistent data
+        write-mode: transient-hard-link-copy
         healthcheck: { command: "pg_isready -U ${POSTGRES_USER}", interval: 10s, retries: 10 }
         restart: always
         stop-timeout: 60s
+        network: { ip: 172.23.0.4, hosts: { shop-db: 172.23.0.4 } }
       worker: !Command
         container: web
         run: !Image { command: [npm, run, worker], hide-project: true, map-user: true }
@@ -89,5 +89,5 @@ commands:
         container: adminer
         run: !Image { hide-project: true, map-user: true }
         write-mode: transient-hard-link-copy
-        network: { ip: 172.23.0.6, ports: { 8080: 8080 } }
         after-start: [db]
+        network: { ip: 172.23.0.6, ports: { 8080: 8080 } }
