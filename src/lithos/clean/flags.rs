@@ -32,9 +32,11 @@ options! {
         /// Keep the versions that were active within the last DAYS days
         days: Option<u32> = option(&["-D", "--history-days"], "DAYS"),
         /// Keep at least NUM versions, regardless of their age (default: 0)
-        min: u32 = option(&["--vmin", "--versions-min"], "NUM").default("0"),
+        min: u32 = option(&["--vmin", "--versions-min"], "NUM").default("0")
+            => |text| parse_count("--versions-min", text),
         /// Keep at most NUM versions, regardless of their age (default: 1000)
-        max: u32 = option(&["--vmax", "--versions-max"], "NUM").default("1000"),
+        max: u32 = option(&["--vmax", "--versions-max"], "NUM").default("1000")
+            => |text| parse_count("--versions-max", text),
     }
 }
 
@@ -48,6 +50,11 @@ options! {
         /// Delete the images that --unused lists
         Delete = flag(&["--delete-unused"]),
     }
+}
+
+fn parse_count(name: &str, text: &str) -> Result<u32, String> {
+    text.parse()
+        .map_err(|_| format!("{name} {text}: expected a number"))
 }
 
 impl ImageCleanupOptions {
