@@ -37,7 +37,7 @@ fn options_end_at_the_command() {
     let options = global("-EX=1 --env Y=2 -e Z --no-build cmd --help -x -- y");
     assert_eq!(options.environ, ["X=1", "Y=2"]);
     assert_eq!(options.use_env, ["Z"]);
-    assert!(matches!(options.build_mode, Some(BuildMode::NoBuild)));
+    assert!(matches!(options.build_mode, Some(BuildMode::Never)));
     assert_eq!(options.command.unwrap(), "cmd");
     assert_eq!(options.args, ["--help", "-x", "--", "y"]);
     assert_eq!(global("-- x").command.unwrap(), "--");

@@ -61,20 +61,20 @@ options! {
     #[derive(Copy)]
     pub enum BuildMode {
         /// Build images locally instead of downloading them from image-cache-url
-        NoImageDownload = flag(&["--no-image-download"]).tags(&[LOCAL_RUN_ONLY]),
+        WithoutDownload = flag(&["--no-image-download"]).tags(&[LOCAL_RUN_ONLY]),
         /// Do not build; exit with code 29 if a container is outdated or missing
-        NoBuild = flag(&["--no-build"]).tags(&[LOCAL_RUN_ONLY]),
+        Never = flag(&["--no-build"]).tags(&[LOCAL_RUN_ONLY]),
         /// Use the latest build of each container even if it is outdated; implies --no-build
-        NoVersionCheck = flag(&["--no-version-check"]).tags(&[LOCAL_RUN_ONLY]),
+        Latest = flag(&["--no-version-check"]).tags(&[LOCAL_RUN_ONLY]),
     }
 }
 
 impl From<BuildMode> for ContainerRebuildPolicy {
     fn from(mode: BuildMode) -> ContainerRebuildPolicy {
         match mode {
-            BuildMode::NoImageDownload => ContainerRebuildPolicy::NoImageDownload,
-            BuildMode::NoBuild => ContainerRebuildPolicy::NoBuild,
-            BuildMode::NoVersionCheck => ContainerRebuildPolicy::NoVersionCheck,
+            BuildMode::WithoutDownload => ContainerRebuildPolicy::NoImageDownload,
+            BuildMode::Never => ContainerRebuildPolicy::NoBuild,
+            BuildMode::Latest => ContainerRebuildPolicy::NoVersionCheck,
         }
     }
 }
