@@ -230,7 +230,7 @@ listing() { find "$1" -printf '%p %T@\n' | sort; }
     create_sftp_storage
     ssh-keygen -q -t ed25519 -N '' -f "$CLUSTER/home/second"
     chown --reference "$OWNER" "$CLUSTER"/home/second*
-    on alpha sed -i "/^owners:/{n;p;s|ssh-ed25519 [A-Za-z0-9+/=]*|$(cut -d ' ' -f 1,2 "$CLUSTER/home/second.pub")|}" /etc/verwalter/accept.yaml
+    on alpha sed -i "/^owners:/s|]\$|, \"$(cut -d ' ' -f 1,2 "$CLUSTER/home/second.pub")\"]|" /etc/verwalter/accept.yaml
     set_up --backup-to "$url"
     workstation verwalter rotate-key
     [ "$(grep -c ^v2: cluster/secrets-key.encrypted)" = 2 ]

@@ -180,7 +180,7 @@ YAML
     [ "$status" -eq 0 ] || { echo "$stderr"; false; }
     [ "$(sed 's/: .*image.*//; s/ {.*//' lithos-app/processes/app.yaml | grep -o '^[a-z-]*' | xargs)" = 'all-once fill run-db run-migrate run-other' ] ||
         { cat lithos-app/processes/app.yaml; false; }
-    [ "$(grep -A1 '^run-[dm]' lithos-app/processes/app.yaml | grep -o 'Daemon\|Command' | xargs)" = 'Daemon Command' ]
+    [ "$(grep -A3 '^run-[dm]' lithos-app/processes/app.yaml | grep -o 'Daemon\|Command' | xargs)" = 'Daemon Command' ]
     for note in 'quick-run: not exported, because its group sets isolate-network' 'unit-tests-run: not exported, because its name indicates a test' \
         'serve-db: not exported, because it duplicates run-db' \
         'run-migrate: this job is not run automatically; run it as root on the server: lithos cmd app run-migrate' \
