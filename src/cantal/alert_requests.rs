@@ -18,7 +18,7 @@ use crate::alerts::built_in::NODE_UNREACHABLE;
 use crate::alerts::silences::{AlertSilence, MAX_SILENCE_DURATION};
 use crate::alerts::{AlertReceiverStatus, MonitoringAlert, TestAlertStatus, UnmatchedAlertRule};
 use crate::api::AgentApiReply;
-use crate::fan_out::{FanOutResponseFormat, NodeResponse};
+use crate::fan_out::{FanOutResponseFormat, SilenceResponse};
 use crate::history::SeriesOwner;
 use crate::routes::AlertWriteEndpoint;
 use crate::state::MonitoringAgentState;
@@ -36,15 +36,6 @@ pub struct CreateSilenceRequest {
 #[derive(Serialize, Deserialize)]
 pub struct CancelSilenceRequest {
     pub id: String,
-}
-
-/// The response to the creation or cancellation of a silence. It is also a valid `SilenceList`.
-#[derive(Default, Serialize, Deserialize)]
-pub struct SilenceResponse {
-    pub silences: Vec<AlertSilence>,
-    /// The nodes that did not accept the change.
-    pub unconfirmed: Vec<NodeResponse>,
-    pub warning: Option<String>,
 }
 
 /// The body of the `/v2/alerts` response.

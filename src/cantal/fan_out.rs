@@ -16,7 +16,7 @@ use serde_json::{Value as Json, json};
 use sys::poller::{EpollEventBuffer, EpollPoller};
 use sys::time::MonotonicTime;
 
-use crate::alert_requests::SilenceResponse;
+use crate::alerts::silences::AlertSilence;
 use crate::query::QueryResponse;
 
 /// Default and maximum time to wait for the response of a node.
@@ -26,6 +26,15 @@ const MAX_NODE_RESPONSE_BYTES: usize = 4 << 20;
 const MAX_TOTAL_RESPONSE_BYTES: usize = 64 << 20;
 const MAX_CONCURRENT_QUERIES: usize = 20;
 pub const MERGE_SILENCES_PATH: &str = "/v2/silences/merge";
+
+/// The response to the creation or cancellation of a silence. It is also a valid `SilenceList`.
+#[derive(Default, Serialize, Deserialize)]
+pub struct SilenceResponse {
+    pub silences: Vec<AlertSilence>,
+    /// The nodes that did not accept the change.
+    pub unconfirmed: Vec<NodeResponse>,
+    pub warning: Option<String>,
+}
 
 /// Returns the per-node timeout from the `wait` parameter (in milliseconds) of a URL query string. The error
 /// is a 400 response.

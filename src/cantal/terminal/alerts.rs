@@ -11,11 +11,10 @@ use super::chart::sanitize_text;
 use super::client::{CantalAgentClient, decode};
 use super::flags::SilenceOptions;
 use super::{NAGIOS_EXIT_UNKNOWN, format_labels, format_value, json_line, print_output};
-use crate::alert_requests::{
-    AlertsResponse, CancelSilenceRequest, CreateSilenceRequest, ReportedAlert, SilenceResponse,
-};
+use crate::alert_requests::{AlertsResponse, CancelSilenceRequest, CreateSilenceRequest, ReportedAlert};
 use crate::alerts::config::AlertSeverity;
 use crate::alerts::silences::AlertSilence;
+use crate::fan_out::SilenceResponse;
 use crate::fan_out::{ClusterResponse, NodeOutcome};
 
 /// Prints a summary line with the highest severity of the alerts that are not silenced, followed by the

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | [`config`] | The keys of `vagga.yaml` and the settings, and the code that loads them |
 //! | [`import`] | The `vagga.yaml` that `import` and `init` generate |
+//! | [`importable`] | The files from which they generate it |
 //! | [`dockerfile`] | The Dockerfile parser |
 //! | [`storage`] | The directories for images and volumes |
 //! | [`container`] | The host files and settings that both builds and commands get |
@@ -17,5 +18,6 @@ pub mod container;
 pub mod dockerfile;
 pub mod images;
 pub mod import;
+pub mod importable;
 pub mod storage;
 pub mod testing;

@@ -1,7 +1,7 @@
 //! The `vagga init` command, which creates a starter `vagga.yaml`.
 
 use common::cli::options;
-use vagga_project::import;
+use vagga_project::{import, importable};
 
 use super::{BuiltinCommand, Handler, VaggaError, VaggaGlobalOptions};
 use crate::dispatch;
@@ -26,8 +26,8 @@ fn run(globals: &VaggaGlobalOptions, options: Options) -> Result<u8, VaggaError>
     let dir = dispatch::current_dir()?;
     // A vagga.yaml without the key `compose` would hide the project's services.
     let has_compose_file = matches!(
-        import::detect_source(&dir),
-        Some(import::ImportableProjectFile::Compose(_))
+        importable::detect_source(&dir),
+        Some(importable::ImportableProjectFile::Compose(_))
     );
     if globals.has_plain_name && has_compose_file || !globals.compose_files.is_empty() {
         return super::import::run(

@@ -130,7 +130,7 @@ pub fn find(cwd: &Path, compose_files: &[PathBuf]) -> Result<ProjectConfigFiles,
             "no vagga.yaml found in {cwd:?} or its parent directories, and no compose.yaml"
         ))
         .with_exit(exit::CONFIG)
-        .with_hint(crate::import::missing_project_hint(cwd))
+        .with_hint(crate::importable::missing_project_hint(cwd))
     })?;
     // Each check for a misspelled `.yml` file costs a system call on every start of vagga. Therefore,
     // check only the local configuration files in the project root and not the one in `.vagga`.

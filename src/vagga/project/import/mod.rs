@@ -7,7 +7,6 @@ mod compose;
 pub mod language;
 mod procfile;
 
-use std::collections::BTreeSet;
 use std::io::{self, Write};
 use std::path::Path;
 use vagga_base::yaml::{GeneratedYamlMappingEntry, GeneratedYamlValue, render_document};
@@ -17,6 +16,8 @@ use sys::path::ConfinedRootDir;
 
 use vagga_base::failure::{VaggaError, exit};
 use vagga_compose::variables::ComposeHostInputs;
+
+use crate::importable::{ImportableProjectFile, compose_file_candidates, detect_source};
 
 /// A generated `vagga.yaml` and the messages to show to the user.
 #[derive(Debug, Default)]
@@ -29,98 +30,6 @@ pub struct GeneratedVaggaConfig {
     pub first_command: String,
     /// The project that was translated. It has no files if the source is not a Compose file.
     pub compose: ComposeProject,
-}
-
-/// A file from which `vagga.yaml` can be generated. Each variant holds the file name.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ImportableProjectFile {
-    /// A Docker Compose file.
-    Compose(&'static str),
-    Procfile(&'static str),
-    /// A Dockerfile or a file that identifies the project's language.
-    Project(&'static str),
-}
-
-/// Procfile names in order of preference, with the development variant first.
-const PROCFILES: [&str; 2] = ["Procfile.dev", "Procfile"];
-
-/// Returns the best file in `dir` from which to generate `vagga.yaml`. A Compose file is preferred, then a
-/// Procfile, then a Dockerfile or a file that identifies the language, such as `Cargo.toml`.
-pub fn detect_source(dir: &Path) -> Option<ImportableProjectFile> {
-    let exists = |name: &&&'static str| dir.join(name).is_file();
-    let compose = vagga_compose::COMPOSE_FILE_NAMES
-        .iter()
-        .find(exists)
-        .map(|name| ImportableProjectFile::Compose(name));
-    let procfile = || {
-        PROCFILES
-            .iter()
-            .find(exists)
-            .map(|name| ImportableProjectFile::Procfile(name))
-    };
-    let language_marker = || {
-        language::MARKER_FILES
-            .iter()
-            .find(exists)
-            .map(|name| ImportableProjectFile::Project(name))
-    };
-    compose.or_else(procfile).or_else(language_marker)
-}
-
-/// Lists the files in `dir` and its direct subdirectories whose names suggest a Compose file.
-fn compose_file_candidates(dir: &Path) -> Vec<String> {
-    const MAX_CANDIDATES: usize = 10;
-    let names = |dir: &Path| {
-        let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
-        BTreeSet::from_iter(entries.filter_map(|entry| entry.file_name().into_string().ok()))
-    };
-    let stem = |name: &str| {
-        Some(
-            name.strip_suffix(".yml")
-                .or(name.strip_suffix(".yaml"))?
-                .to_owned(),
-        )
-    };
-    let has_compose_name = |name: &String| stem(name).is_some_and(|stem| stem.contains("compose"));
-    let (mut candidates, mut nested) = (Vec::new(), Vec::new());
-    for name in names(dir) {
-        nested.extend(
-            names(&dir.join(&name))
-                .into_iter()
-                .filter(has_compose_name)
-                .map(|file| format!("{name}/{file}")),
-        );
-        if has_compose_name(&name)
-            || matches!(
-                stem(&name).as_deref(),
-                Some("local" | "production" | "docker-stack")
-            )
-        {
-            candidates.push(name);
-        }
-    }
-    candidates
-        .into_iter()
-        .chain(nested)
-        .take(MAX_CANDIDATES)
-        .collect()
-}
-
-/// Returns the next step for a user who runs vagga in `dir`, which belongs to no project.
-pub fn missing_project_hint(dir: &Path) -> String {
-    let candidates = compose_file_candidates(dir);
-    let (name, command) = match (candidates.first(), detect_source(dir)) {
-        (Some(first), _) => {
-            return format!(
-                "found {}; select a Compose file with -f, as in `vagga -f {first} COMMAND`",
-                candidates.join(", ")
-            );
-        }
-        (None, Some(ImportableProjectFile::Procfile(name))) => (name, "import"),
-        (None, Some(ImportableProjectFile::Project(name))) => (name, "init"),
-        _ => return "change to the project's directory; `vagga --help` lists the commands".into(),
-    };
-    format!("found {name}; run `vagga {command}` to generate a vagga.yaml from it")
 }
 
 /// Converts `files` in `dir`, or the detected Compose file or Procfile if `files` is empty.

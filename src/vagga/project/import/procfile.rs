@@ -29,7 +29,7 @@ pub fn translate(project: &ConfinedRootDir, file: &str) -> Result<GeneratedVagga
     let text = read_project_file(project, file)?.ok_or_else(|| format!("{file}: no such file"))?;
     let processes = parse(&text).map_err(|(line, reason)| format!("{file}:{line}: {reason}"))?;
     let mut draft = language::detect(project)?.ok_or_else(|| {
-        let signs = language::MARKER_FILES.join(", ");
+        let signs = crate::importable::MARKER_FILES.join(", ");
         format!(
             "{file}: cannot detect the project's language; add one of these files, which may be empty: \
              {signs}"

@@ -5,7 +5,7 @@ use sys::fs::FileKind;
 use sys::path::ConfinedRootDir;
 use vagga_compose::files::read_project_file;
 
-use super::MARKER_FILES;
+use crate::importable::MARKER_FILES;
 
 /// Directories that are skipped during language detection, because package manifests in them do not describe
 /// the project's own code.

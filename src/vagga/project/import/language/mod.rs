@@ -14,22 +14,9 @@ mod web;
 use sys::path::ConfinedRootDir;
 
 use crate::import::GeneratedVaggaConfig;
+use crate::importable::MARKER_FILES;
 use component::ProjectLanguageDir;
 use vagga_base::yaml::{GeneratedYamlMappingEntry, GeneratedYamlValue, render_document};
-
-/// Files that identify a project's language, in order of precedence. `Dockerfile` is the fallback if no
-/// language is detected.
-pub const MARKER_FILES: [&str; 9] = [
-    "pyproject.toml",
-    "requirements.txt",
-    "Pipfile",
-    "package.json",
-    "Cargo.toml",
-    "go.mod",
-    "Gemfile",
-    "composer.json",
-    "Dockerfile",
-];
 
 /// The Debian release that the generated containers are based on.
 const DEBIAN_RELEASE: &str = "trixie";

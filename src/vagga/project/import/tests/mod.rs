@@ -205,7 +205,7 @@ fn generate_starter_config(dir: &Path) -> GeneratedVaggaConfig {
 
 #[test]
 fn generates_starter_config_for_every_language() {
-    for marker_file in language::MARKER_FILES {
+    for marker_file in crate::importable::MARKER_FILES {
         let text = if marker_file == "package.json" {
             r#"{"scripts":{"dev":"vite","other":"x"},"dependencies":{"pg":"8"}}"#
         } else {
