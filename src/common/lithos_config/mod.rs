@@ -27,6 +27,7 @@ pub mod sandbox;
 pub mod sandboxes;
 pub mod set_aside;
 pub mod sites;
+pub mod snapshot;
 
 use std::path::Path;
 

@@ -14,11 +14,11 @@ use std::time::Duration;
 
 use common::cli::output::{print, stdout_error};
 use common::cli::units;
-use serde_derive::Serialize;
+use common::lithos_config::snapshot::{EXIT_PAUSE_EXCEEDED, SnapshotMethod, SnapshotSummary};
 use sys::at;
 use sys::fs::with_path_context;
 use sys::path::ConfinedRootDir;
-use sys::time::{UnixTime, millis};
+use sys::time::millis;
 
 use self::destination::SnapshotDestination;
 use self::flags::{SnapshotOptions, TOOL};
@@ -33,16 +33,6 @@ use crate::service::require_root;
 const MAX_FREEZE_ATTEMPTS: usize = 5;
 /// The time for which the containers run between two freezes.
 const FREEZE_RETRY_DELAY: Duration = Duration::from_secs(1);
-const EXIT_PAUSE_EXCEEDED: i32 = 10;
-
-#[derive(Serialize)]
-struct SnapshotSummary {
-    method: &'static str,
-    taken_at: UnixTime,
-    pause_ms: u64,
-    /// The total length of the regular files. A file with several hard links counts once.
-    bytes: u64,
-}
 
 enum SnapshotError {
     Freeze(FreezeError),
@@ -167,7 +157,7 @@ fn update_mirror(
     // An early end of the freeze explains any error of the copy, so it is reported first.
     let pause_ms = millis(lease.thaw()?);
     Ok(SnapshotSummary {
-        method: "mirror",
+        method: SnapshotMethod::Mirror,
         taken_at,
         pause_ms,
         bytes: bytes?,

@@ -4,12 +4,12 @@ use std::collections::HashSet;
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
 
+use common::lithos_config::snapshot::{SnapshotMethod, SnapshotSummary};
 use sys::at;
 use sys::fs::{FileKind, btrfs, for_each_entry};
 use sys::path::ConfinedRootDir;
 use sys::time::UnixTime;
 
-use super::SnapshotSummary;
 use super::destination::{DATA, NEW_DATA, SnapshotDestination};
 use super::reserve::FreeSpaceReserve;
 use crate::freeze::mounts;
@@ -53,7 +53,7 @@ pub fn take(
     nix::unistd::syncfs(dir)?;
     let data = ConfinedRootDir::from_fd(at::open_dir(dir, DATA.as_ref())?, DATA.into());
     Ok(Some(SnapshotSummary {
-        method: "btrfs",
+        method: SnapshotMethod::Btrfs,
         taken_at,
         pause_ms: 0,
         bytes: total_bytes(&data)?,

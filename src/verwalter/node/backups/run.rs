@@ -12,7 +12,7 @@ use std::process::Command;
 
 use common::cli::units;
 use common::daemon::executable;
-use serde_derive::Deserialize;
+use common::lithos_config::snapshot::{EXIT_PAUSE_EXCEEDED, SnapshotMethod, SnapshotSummary};
 use sys::fs::space;
 use sys::random;
 use sys::time::UnixTime;
@@ -33,7 +33,6 @@ use super::wal::state::FollowerState;
 use crate::host::data_directory::{self, DataDirectory, PREVIOUS, io_error};
 use crate::progress::begin_phase;
 
-const LITHOS_EXIT_PAUSE_EXCEEDED: i32 = 10;
 /// A release or a person waits for these attempts. Each one has less to copy than the one before.
 const URGENT_SNAPSHOT_ATTEMPTS: u32 = 3;
 const CTIME_MARGIN_SECS: u64 = 2;
@@ -47,15 +46,6 @@ pub struct BackupRun {
     pub(super) reserve: DiskSpaceReserve,
     /// Needs a `status` that a leader has confirmed. An isolated node with an old disk must not make that disk look new.
     pub advances_checkpoint: bool,
-}
-
-/// The output of `lithos snapshot`.
-#[derive(Deserialize)]
-struct SnapshotSummary {
-    method: String,
-    taken_at: UnixTime,
-    pause_ms: u64,
-    bytes: u64,
 }
 
 pub fn random_id() -> Result<String, String> {
@@ -289,7 +279,7 @@ impl BackupRun {
         let json = loop {
             let output = WatchedChild::spawn(&mut lithos)?.finish(check)?;
             attempts -= 1;
-            if output.exit_code != Some(LITHOS_EXIT_PAUSE_EXCEEDED) {
+            if output.exit_code != Some(EXIT_PAUSE_EXCEEDED) {
                 break output.into_result()?;
             } else if attempts == 0 {
                 return Err("the services would pause for longer than `max-pause`; raise it under `backup` in the sandbox, or put the volumes on btrfs".into());
@@ -298,7 +288,7 @@ impl BackupRun {
         let summary: SnapshotSummary =
             serde_json::from_str(&json).map_err(|e| format!("invalid output of lithos: {e}"))?;
         let ctimes = summary.taken_at.as_secs().saturating_sub(CTIME_MARGIN_SECS)..=UnixTime::now().as_secs();
-        self.state.unsettled_ctimes = (summary.method == "btrfs").then_some(ctimes);
+        self.state.unsettled_ctimes = (summary.method == SnapshotMethod::Btrfs).then_some(ctimes);
         let (files, ids) = (directory.snapshot_dir().join("data"), directory.id_maps()?);
         // A restore may have replaced the data directory meanwhile.
         directory.verify(&files, status.generation, &status.volumes)?;
@@ -307,7 +297,7 @@ impl BackupRun {
             layout: BackupLayout::measure(&files).map_err(io_error("read", &files))?,
             pause_ms: summary.pause_ms,
             reserve_bytes: self.reserve.bytes_for(disk.size),
-            is_mirror: summary.method != "btrfs",
+            is_mirror: summary.method == SnapshotMethod::Mirror,
         };
         measured.save(directory)?;
         if self.advances_checkpoint
