@@ -484,7 +484,7 @@ END
     [ "$(exported copied /srv/.env)" = KEY=server-api ]
     run -1 grep -r -e laptop "$RECORD"
     run -1 grep -rls -e server-api -e server-root . "$XDG_DATA_HOME" "$TMPDIR"/vagga-releases-*
-    [ "$(ls "$TMPDIR"/vagga-releases-*/*/ | xargs)" = 'checkout encrypted' ]
+    [ "$(cd "$TMPDIR"/vagga-releases-*/*/ && echo *)" = 'checkout encrypted' ]
     # The steps before the first secret are shared with development.
     [ "$(exported staged /opt/dependencies)" = "$(cat .vagga/staged/opt/dependencies)" ]
     [ "$(stat -c %a "$TMPDIR"/vagga-releases-*)" = 700 ]
@@ -493,7 +493,7 @@ END
     deploy
     lacks "$stderr" '] RUN'
     diff <(recorded staged/files; recorded copied/files) - <<< "$before"
-    has_no_clear_text() { [ "$(ls "$TMPDIR"/vagga-releases-*/*/ | xargs)" = 'checkout encrypted' ]; }
+    has_no_clear_text() { [ "$(cd "$TMPDIR"/vagga-releases-*/*/ && echo *)" = 'checkout encrypted' ]; }
     for signal in TERM KILL; do
         rm -f "$RECORD/waiting"
         HANG=1 vagga --on shop _deploy 3>&- &
