@@ -4,6 +4,8 @@
 use regex::Regex;
 use vagga_base::expansion::{InputExpansionByteBudget, nest};
 
+use super::release_context::SECRET_MARKER_START;
+
 /// A callback that returns the value of a variable, or `None` if it is not set.
 pub type DockerVariableLookup<'a> = &'a mut dyn FnMut(&str) -> Option<String>;
 
@@ -239,6 +241,9 @@ impl DockerWordExpander<'_, '_> {
                     _ => Ok(value),
                 }
             }
+            '#' | '%' | '/' if value.contains(SECRET_MARKER_START) => Err(format!(
+                "`${{{name}{operator}` cannot change a secret; compute the value in a RUN instruction instead"
+            )),
             '#' | '%' if !colon => {
                 let longest = self.consume_if(operator);
                 let pattern = self.expand_until(Some('}'))?;
@@ -301,6 +306,7 @@ mod tests {
             "A" => Some("one.two.three".into()),
             "EMPTY" => Some(String::new()),
             "P" => Some("a/b/c".into()),
+            "TOKEN" => Some(format!("{SECRET_MARKER_START}TOKEN")),
             _ => None,
         }
     }
@@ -336,6 +342,7 @@ mod tests {
             ("${A", "no closing brace"),
             ("${A:}", "no modifier"),
             ("${A^^}", "unsupported variable substitution"),
+            ("${TOKEN#sk-}", "cannot change a secret"),
             ("'a", "single quote"),
             ("\"a", "double quote"),
             ("${}", "missing"),
