@@ -44,12 +44,12 @@ pub fn copy(request: &CopyRequest<'_>, verwalter: &VerwalterInvocation, applicat
 }
 
 impl RemoteService<'_> {
-    fn exec(&self, argv: &[&str]) -> io::Result<Command> {
+    fn exec(&self, program: &str, arguments: &[&str]) -> io::Result<Command> {
         let options = ExecOptions {
             overrides: Default::default(),
             service: self.name.into(),
-            program: argv[0].into(),
-            arguments: argv[1..].iter().map(ToString::to_string).collect(),
+            program: program.into(),
+            arguments: arguments.iter().map(ToString::to_string).collect(),
         };
         let mut command = self
             .verwalter
@@ -61,7 +61,7 @@ impl RemoteService<'_> {
 
     /// Returns `path` without symlinks, and its type if it exists.
     fn inspect(&self, path: PathBuf) -> io::Result<(PathBuf, Option<FileKind>)> {
-        let output = self.exec(&["sh", "-c", INSPECT_SCRIPT])?.arg(&path).output()?;
+        let output = self.exec("sh", &["-c", INSPECT_SCRIPT])?.arg(&path).output()?;
         check(output.status)?;
         match String::from_utf8_lossy(&output.stdout)
             .trim_end_matches('\n')
@@ -86,7 +86,7 @@ impl RemoteService<'_> {
             _ => split(&path),
         };
         let mut tar = self
-            .exec(&["tar", "-cf", "-", "-C"])?
+            .exec("tar", &["-cf", "-", "-C"])?
             .arg(dir)
             .arg("--")
             .arg(name)
@@ -117,16 +117,14 @@ impl RemoteService<'_> {
             }
         };
         let temporary = archive::temporary_name();
-        let mut command = self.exec(&[])?;
+        let mut command = match is_file {
+            true => self.exec("sh", &["-c", REPLACE_SCRIPT])?,
+            false => self.exec("tar", &["-xof", "-", "-C"])?,
+        };
+        command.arg(dir);
         if is_file {
-            command
-                .args(["sh", "-c", REPLACE_SCRIPT])
-                .arg(dir)
-                .arg(&temporary)
-                .arg(name);
+            command.arg(&temporary).arg(name);
             name = temporary.as_ref();
-        } else {
-            command.args(["tar", "-xof", "-", "-C"]).arg(dir);
         }
         let mut tar = command.stdin(Stdio::piped()).spawn()?;
         let host = request.send_from_host(name, tar.stdin.take().ok_or(io::ErrorKind::BrokenPipe)?);
