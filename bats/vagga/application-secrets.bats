@@ -497,11 +497,11 @@ END
     for signal in TERM KILL; do
         rm -f "$RECORD/waiting"
         HANG=1 vagga --on shop _deploy 3>&- &
-        eventually test -e "$RECORD/waiting"
+        within 120 test -e "$RECORD/waiting"
         grep -rqs server-api "$TMPDIR"/vagga-releases-*
         kill -$signal $!
         wait $! || true
-        eventually has_no_clear_text
+        within 60 has_no_clear_text
     done
     diff <(recorded staged/files; recorded copied/files) - <<< "$before"
     vagga --on shop _secret --env-file <(echo KEY=rotated) --as api/.env
