@@ -6,102 +6,43 @@
 //! would lose state that matters only until the end of the build, such as the list of build dependencies. It
 //! would also repeat the deletions of `!Remove` steps.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use serde_derive::{Deserialize, Serialize};
 use vagga_base::failure::VaggaError;
 
 use super::builder::ImageBuilder;
-use super::distro::{self, RequiredDistroTool};
+use super::distro;
 use super::mounts::{BuildMountSource, BuildTimeMount};
-use super::state::{AccumulatedBuildSettings, DockerfileBuildTimeSettings, UsedPackageManagers};
-use super::step::python::pip::DetectedPipTool;
-use super::step::{ComposerConfigStep, GemConfigStep, NpmConfigStep, PipConfigStep};
-use crate::config::project::ImagePulls;
-use crate::storage::ImageStartupConfig;
+use super::state::AccumulatedBuildSettings;
 
 /// The builder's in-memory state after a build step. It is stored with the step's cached image layer, so that
 /// a later build can resume from that layer.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct BuildStateSnapshot {
+#[derive(Serialize, Deserialize)]
+pub(super) struct BuildStateSnapshot<S = AccumulatedBuildSettings> {
     /// Environment variables that steps have set (`Some`) or removed (`None`).
     environ: BTreeMap<String, Option<String>>,
     mounted: Vec<BuildTimeMount>,
     #[serde(rename = "made")]
     created_mount_points: Vec<PathBuf>,
     distribution: Option<distro::DistroPackageManagerSnapshot>,
-    remove: BTreeSet<PathBuf>,
-    empty: BTreeSet<PathBuf>,
-    ensure: BTreeSet<PathBuf>,
-    /// Paths of source files that build steps have written and that later steps may compile.
-    sources: BTreeSet<PathBuf>,
-    image_environ: BTreeMap<String, String>,
-    pulls: ImagePulls,
-    /// The image's settings for starting a container, such as its entry point and volumes.
-    startup: ImageStartupConfig,
-    newest_preserved_time: i64,
-    docker: Option<DockerfileBuildTimeSettings>,
-    pip: Option<PipConfigStep>,
-    pips: Vec<DetectedPipTool>,
-    npm: Option<NpmConfigStep>,
-    gem: Option<GemConfigStep>,
-    composer: Option<ComposerConfigStep>,
-    used: UsedPackageManagers,
-    tools: BTreeSet<String>,
-    /// The distribution's tools, such as Python or a compiler, that build steps need. The value is `true` if
-    /// the tool is installed and `false` if its installation is postponed.
-    features: BTreeMap<RequiredDistroTool, bool>,
+    #[serde(flatten)]
+    settings: S,
 }
 
 /// Serializes the builder's state as JSON. Returns `None` if part of it cannot be saved, in which case no
 /// build can resume from this step.
 pub(super) fn take(b: &ImageBuilder) -> Option<serde_json::Value> {
-    let AccumulatedBuildSettings {
-        distribution,
-        remove,
-        empty,
-        ensure,
-        sources,
-        image_environ,
-        pulls,
-        startup,
-        newest_preserved_time,
-        docker,
-        pip,
-        pips,
-        npm,
-        gem,
-        composer,
-        used,
-        tools,
-        features,
-    } = &b.state;
     let snapshot = BuildStateSnapshot {
         environ: environ_diff(&b.initial_environ, &b.environ),
         mounted: b.mounted.iter().filter(|m| is_restorable(m)).cloned().collect(),
         created_mount_points: b.created_mount_points.clone(),
-        distribution: match distribution {
+        distribution: match &b.state.distribution {
             Some(d) => Some(d.save()?),
             None => None,
         },
-        remove: remove.clone(),
-        empty: empty.clone(),
-        ensure: ensure.clone(),
-        sources: sources.clone(),
-        image_environ: image_environ.clone(),
-        pulls: pulls.clone(),
-        startup: startup.clone(),
-        newest_preserved_time: *newest_preserved_time,
-        docker: docker.clone(),
-        pip: pip.clone(),
-        pips: pips.clone(),
-        npm: npm.clone(),
-        gem: gem.clone(),
-        composer: composer.clone(),
-        used: used.clone(),
-        tools: tools.clone(),
-        features: features.clone(),
+        settings: &b.state,
     };
     serde_json::to_value(snapshot).ok()
 }
@@ -120,26 +61,7 @@ pub(super) fn restore(b: &mut ImageBuilder, snapshot: BuildStateSnapshot) -> Res
             None => b.environ.remove(&name),
         };
     }
-    b.state = AccumulatedBuildSettings {
-        distribution: None,
-        remove: snapshot.remove,
-        empty: snapshot.empty,
-        ensure: snapshot.ensure,
-        sources: snapshot.sources,
-        image_environ: snapshot.image_environ,
-        pulls: snapshot.pulls,
-        startup: snapshot.startup,
-        newest_preserved_time: snapshot.newest_preserved_time,
-        docker: snapshot.docker,
-        pip: snapshot.pip,
-        pips: snapshot.pips,
-        npm: snapshot.npm,
-        gem: snapshot.gem,
-        composer: snapshot.composer,
-        used: snapshot.used,
-        tools: snapshot.tools,
-        features: snapshot.features,
-    };
+    b.state = snapshot.settings;
     b.created_mount_points = snapshot.created_mount_points;
     for mounted in snapshot.mounted.into_iter().filter(is_restorable) {
         b.add_mount(mounted)?;

@@ -16,10 +16,13 @@ use crate::storage::ImageStartupConfig;
 
 /// State that is shared between the steps of a build. If a container is based on another container's image,
 /// the state is reconstructed by calling `BuildStep::replay` for each of that container's steps.
-#[derive(Default)]
+///
+/// Cached layers store this struct, so a new field needs a serde default.
+#[derive(Default, Serialize, Deserialize)]
 pub struct AccumulatedBuildSettings {
     /// The package manager of the image's Linux distribution, or `None` if no distribution has been
     /// installed.
+    #[serde(skip)]
     pub distribution: Option<Box<dyn DistroPackageManager>>,
     /// Paths to delete at the end of the build (`!Remove`).
     pub remove: BTreeSet<PathBuf>,

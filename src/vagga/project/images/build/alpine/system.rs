@@ -31,21 +31,12 @@ const BASE_PACKAGE: &str = "alpine-base";
 /// The package management state of an image build that uses Alpine Linux.
 #[derive(Debug)]
 pub struct AlpinePackageManager {
-    version: String,
-    arch: String,
-    /// Whether this build has already mounted the package cache and set its environment variables.
-    prepared: bool,
+    saved: AlpinePackageManagerSnapshot,
     /// The repository signing keys added by the `alpine-keys` setting and by build steps.
     keys: ApkKeyring,
-    /// URLs of the repositories whose signatures are not verified.
-    trusted_urls: BTreeSet<String>,
     /// The repositories whose indexes were loaded in this build. Other code refers to them by their position
     /// in this list.
     loaded_repositories: Vec<(ApkRepository, Vec<ApkIndexPackage>)>,
-    /// Packages requested by `!Install`, which must stay in the image.
-    runtime_packages: BTreeSet<String>,
-    /// Packages to remove at the end of the build.
-    build_deps: BTreeSet<String>,
     /// The statically linked `apk` executable, or `None` if this build has not unpacked it yet.
     apk_tool: Option<StaticApkTool>,
 }
@@ -53,13 +44,19 @@ pub struct AlpinePackageManager {
 /// The Alpine package management state that is saved with a cached image layer, so that a later build can
 /// resume from that layer. The signing keys are not saved, because they are in the layer's files. The package
 /// indexes are loaded again on resume.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct AlpinePackageManagerSnapshot {
     version: String,
     arch: String,
+    /// Whether this build has already mounted the package cache and set its environment variables.
     prepared: bool,
-    trusted: BTreeSet<String>,
-    kept: BTreeSet<String>,
+    /// URLs of the repositories whose signatures are not verified.
+    #[serde(rename = "trusted")]
+    trusted_urls: BTreeSet<String>,
+    /// Packages requested by `!Install`, which must stay in the image.
+    #[serde(rename = "kept")]
+    runtime_packages: BTreeSet<String>,
+    /// Packages to remove at the end of the build.
     build_deps: BTreeSet<String>,
 }
 
@@ -96,37 +93,34 @@ impl AlpinePackageManager {
     /// Creates the initial state for Alpine `version` without installing anything. Fails if `version` is
     /// invalid.
     pub fn new(version: &str) -> Result<AlpinePackageManager, VaggaError> {
-        if !repository::is_version(version) {
-            return Err(VaggaError::new(format!("invalid Alpine version {version:?}"))
-                .with_hint("use a release such as v3.22, edge or latest-stable"));
-        }
-        Ok(AlpinePackageManager {
+        AlpinePackageManager::resume(AlpinePackageManagerSnapshot {
             version: version.to_string(),
             arch: repository::target_arch().to_string(),
-            prepared: false,
-            keys: ApkKeyring::default(),
-            trusted_urls: BTreeSet::new(),
-            loaded_repositories: Vec::new(),
-            runtime_packages: BTreeSet::new(),
-            build_deps: BTreeSet::new(),
-            apk_tool: None,
+            ..AlpinePackageManagerSnapshot::default()
         })
     }
 
     /// Restores the package management state that an earlier build saved with a cached image layer.
     pub fn resume(saved: AlpinePackageManagerSnapshot) -> Result<AlpinePackageManager, VaggaError> {
+        let version = &saved.version;
+        if !repository::is_version(version) {
+            return Err(VaggaError::new(format!("invalid Alpine version {version:?}"))
+                .with_hint("use a release such as v3.22, edge or latest-stable"));
+        }
         Ok(AlpinePackageManager {
-            arch: saved.arch,
-            prepared: saved.prepared,
-            trusted_urls: saved.trusted,
-            runtime_packages: saved.kept,
-            build_deps: saved.build_deps,
-            ..AlpinePackageManager::new(&saved.version)?
+            saved,
+            keys: ApkKeyring::default(),
+            loaded_repositories: Vec::new(),
+            apk_tool: None,
         })
     }
 
     fn install_base_system(&mut self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
-        write(&b.root, APK_ARCH_FILE, format!("{}\n", self.arch).as_bytes())?;
+        write(
+            &b.root,
+            APK_ARCH_FILE,
+            format!("{}\n", self.saved.arch).as_bytes(),
+        )?;
         // Remove the `/etc/hosts` and `/etc/resolv.conf` that were copied from the host. apk would treat them
         // as configuration files that the user has modified.
         for path in ["/etc/hosts", "/etc/resolv.conf"] {
@@ -138,7 +132,7 @@ impl AlpinePackageManager {
     /// Mounts the package cache, sets environment variables and loads the keys from the `alpine-keys`
     /// setting. Runs only once per build.
     fn prepare(&mut self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
-        if self.prepared {
+        if self.saved.prepared {
             return Ok(());
         }
         b.environ.insert("LANG".into(), "en_US.UTF-8".into());
@@ -151,7 +145,7 @@ impl AlpinePackageManager {
             b.state.remove.insert(APK_CACHE_DIR.into());
         }
         b.mount_cache(Path::new(APK_CACHE_DIR), Path::new("alpine-cache"))?;
-        self.prepared = true;
+        self.saved.prepared = true;
         Ok(())
     }
 
@@ -170,7 +164,7 @@ impl AlpinePackageManager {
     /// Returns all trusted keys: the bundled Alpine keys, the keys in the image, and the keys from settings
     /// and build steps.
     fn all_keys(&self, b: &ImageBuilder) -> Result<ApkKeyring, VaggaError> {
-        let mut keys = ApkKeyring::bundled(&self.arch);
+        let mut keys = ApkKeyring::bundled(&self.saved.arch);
         let entries = match b.root.read_dir(APK_KEYS_DIR) {
             Err(e) if e.kind() == io::ErrorKind::NotFound => Vec::new(),
             other => other.with_path("read", APK_KEYS_DIR)?,
@@ -215,7 +209,7 @@ impl AlpinePackageManager {
             {
                 continue;
             }
-            let trusted = self.trusted_urls.contains(&repository.url);
+            let trusted = self.saved.trusted_urls.contains(&repository.url);
             if trusted {
                 b.progress.warn(&format!(
                     "signatures of {} are not verified, because `trusted: true` is set for this \
@@ -224,8 +218,8 @@ impl AlpinePackageManager {
                 ));
             }
             let keys = if trusted { None } else { Some(keys) };
-            let (index, file) = cache.index(repository, &self.arch, keys, freshness)?;
-            let dir = program::repository_dir(self.loaded_repositories.len(), &self.arch);
+            let (index, file) = cache.index(repository, &self.saved.arch, keys, freshness)?;
+            let dir = program::repository_dir(self.loaded_repositories.len(), &self.saved.arch);
             write(&b.root, &format!("{dir}/APKINDEX.tar.gz"), &file)?;
             self.loaded_repositories.push((repository.clone(), index));
         }
@@ -258,7 +252,7 @@ impl AlpinePackageManager {
     ) -> Result<(), VaggaError> {
         let keys = self.all_keys(b)?;
         let mut cache = self.cache(b)?;
-        let repositories = sources::repositories(&b.root, &self.arch)?;
+        let repositories = sources::repositories(&b.root, &self.saved.arch)?;
         self.read_indexes(b, &mut cache, &repositories, &keys, freshness)?;
         let id_of = |r: &ApkRepository| {
             self.loaded_repositories
@@ -303,7 +297,7 @@ impl AlpinePackageManager {
             Some(repository_id) => *repository_id,
             None => {
                 let mirror = repository::mirror(b.project.settings.alpine_mirror.as_deref());
-                let url = format!("{mirror}{}/main", self.version);
+                let url = format!("{mirror}{}/main", self.saved.version);
                 self.read_indexes(b, cache, &[ApkRepository { url, tag: None }], keys, freshness)?;
                 self.loaded_repositories.len().saturating_sub(1)
             }
@@ -313,7 +307,7 @@ impl AlpinePackageManager {
             .get(repository_id)
             .and_then(|(repository, packages)| {
                 let package = packages.iter().find(|p| p.name == program::APK_TOOLS_PACKAGE)?;
-                Some((package, repository.package_url(&self.arch, package)))
+                Some((package, repository.package_url(&self.saved.arch, package)))
             });
         let progress = &mut b.progress;
         let mut on_progress = |done, total| progress.report_bytes("packages", done, total);
@@ -351,7 +345,7 @@ impl AlpinePackageManager {
                 if planned.contains(&(package.name.as_str(), package.version.as_str())) {
                     let link = format!(
                         "{}/{}.apk",
-                        program::repository_dir(*repository_id, &self.arch),
+                        program::repository_dir(*repository_id, &self.saved.arch),
                         package.full_name()
                     );
                     b.root.remove_all(&link).with_path("remove", &link)?;
@@ -365,7 +359,7 @@ impl AlpinePackageManager {
                             &link,
                         )
                         .with_path("create symlink", &link)?;
-                    downloads.push((package, repository.package_url(&self.arch, package)));
+                    downloads.push((package, repository.package_url(&self.saved.arch, package)));
                 }
             }
         }
@@ -382,8 +376,9 @@ impl AlpinePackageManager {
     /// Removes the build dependencies and any packages that only they required.
     fn remove_build_deps(&mut self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         let mut names: Vec<String> = self
+            .saved
             .build_deps
-            .difference(&self.runtime_packages)
+            .difference(&self.saved.runtime_packages)
             .cloned()
             .collect();
         // A command in the container may already have removed some of these packages.
@@ -436,13 +431,13 @@ impl AlpinePackageManager {
     /// Disables signature verification for `repo` if it is marked as `trusted`.
     pub fn trust(&mut self, b: &ImageBuilder, repo: &AlpineRepoStep) -> Result<(), VaggaError> {
         if repo.trusted {
-            self.trusted_urls.insert(self.repository(b, repo)?.url);
+            self.saved.trusted_urls.insert(self.repository(b, repo)?.url);
         }
         Ok(())
     }
 
     fn repository(&self, b: &ImageBuilder, repo: &AlpineRepoStep) -> Result<ApkRepository, VaggaError> {
-        let branch = repo.branch.as_deref().unwrap_or(&self.version);
+        let branch = repo.branch.as_deref().unwrap_or(&self.saved.version);
         let tag_is_plain = repo.tag.as_deref().is_none_or(repository::is_valid_url_component);
         if !repository::is_valid_url_component(branch)
             || !repository::is_valid_url_component(&repo.repo)
@@ -465,7 +460,7 @@ impl AlpinePackageManager {
 
 impl DistroPackageManager for AlpinePackageManager {
     fn name(&self) -> String {
-        format!("Alpine {}", self.version)
+        format!("Alpine {}", self.saved.version)
     }
 
     fn install(&mut self, b: &mut ImageBuilder, packages: &[String]) -> Result<(), VaggaError> {
@@ -478,7 +473,8 @@ impl DistroPackageManager for AlpinePackageManager {
         let before = world(&b.root)?;
         self.add(b, packages)?;
         let names = packages.iter().map(|p| bare_name(p).to_string());
-        self.build_deps
+        self.saved
+            .build_deps
             .extend(names.filter(|name| !before.contains(name)));
         Ok(())
     }
@@ -508,7 +504,10 @@ impl DistroPackageManager for AlpinePackageManager {
         feature: RequiredDistroTool,
     ) -> Result<(), VaggaError> {
         self.prepare(b)?;
-        let (repositories, keys) = (sources::repositories(&b.root, &self.arch)?, self.all_keys(b)?);
+        let (repositories, keys) = (
+            sources::repositories(&b.root, &self.saved.arch)?,
+            self.all_keys(b)?,
+        );
         let mut cache = self.cache(b)?;
         self.read_indexes(b, &mut cache, &repositories, &keys, ApkIndexCachePolicy::Latest)?;
         let names = self
@@ -516,7 +515,7 @@ impl DistroPackageManager for AlpinePackageManager {
             .iter()
             .flat_map(|(_, index)| index)
             .map(|p| p.name.as_str());
-        let packages = features::packages(feature, &self.version, names)?;
+        let packages = features::packages(feature, &self.saved.version, names)?;
         if !packages.runtime.is_empty() {
             self.install(b, &packages.runtime)?;
         }
@@ -527,7 +526,7 @@ impl DistroPackageManager for AlpinePackageManager {
     }
 
     fn lacks_npm(&self) -> bool {
-        features::lacks_npm(&self.version)
+        features::lacks_npm(&self.saved.version)
     }
 
     fn finish(&mut self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
@@ -536,21 +535,13 @@ impl DistroPackageManager for AlpinePackageManager {
     }
 
     fn replay_install(&mut self, packages: &[String]) {
-        self.runtime_packages
+        self.saved
+            .runtime_packages
             .extend(packages.iter().map(|p| bare_name(p).to_string()));
     }
 
     fn save(&self) -> Option<DistroPackageManagerSnapshot> {
-        Some(DistroPackageManagerSnapshot::Alpine(
-            AlpinePackageManagerSnapshot {
-                version: self.version.clone(),
-                arch: self.arch.clone(),
-                prepared: self.prepared,
-                trusted: self.trusted_urls.clone(),
-                kept: self.runtime_packages.clone(),
-                build_deps: self.build_deps.clone(),
-            },
-        ))
+        Some(DistroPackageManagerSnapshot::Alpine(self.saved.clone()))
     }
 
     fn as_alpine(&mut self) -> Option<&mut AlpinePackageManager> {
