@@ -39,50 +39,45 @@ pub fn start(
     process: &VaggaProcessSpec,
 ) -> Result<ContainerProcessHandle, VaggaError> {
     let (ours, theirs) = InitProcessChannel::pair().map_err(spawn_error)?;
-    let (pid_reader, pid_writer) = process::pipe().map_err(spawn_error)?;
-    match process::fork(NamespaceFlags::empty()).map_err(spawn_error)? {
-        ForkParentOrChild::Child => {
-            drop(pid_reader);
-            let result = spawn(
-                network,
-                launcher,
-                process,
-                (&ours, theirs),
-                File::from(pid_writer),
-            );
-            if let Err(e) = &result {
-                common::report!(
-                    "vagga: cannot start the container in its network namespace: {e}; run `vagga \
-                    doctor` to check this host"
-                );
-            }
-            process::exit_now(if result.is_ok() { 0 } else { exit::LAUNCHER.into() })
-        }
-        ForkParentOrChild::Parent(spawner) => {
-            drop((theirs, pid_writer));
-            let mut pid_bytes = [0; 4];
-            let read_result = File::from(pid_reader).read_exact(&mut pid_bytes);
-            let spawner_status =
-                process::wait(Some(spawner.pid), ChildWaitOptions::default()).map_err(spawn_error)?;
-            match spawner_status {
-                // If the helper process failed after forking the container's init process, the init process
-                // exits when its channel is closed.
-                Some((_, ChildWaitStatus::Exited(0))) => read_result.map_err(spawn_error)?,
-                _ => {
-                    return Err(VaggaError::new(
-                        "cannot start the container in its network namespace; see the error above",
-                    ));
-                }
-            }
-            let pid = i32::from_ne_bytes(pid_bytes);
-            let pidfd = pidfd::open(pid).ok();
-            Ok(ContainerProcessHandle::new(
-                process,
-                ChildProcess { pid, pidfd },
-                ours,
-            ))
-        }
+    let run_helper = |pid_writer| {
+        spawn(network, launcher, process, (&ours, theirs), pid_writer).inspect_err(|e| {
+            common::report!(
+                "vagga: cannot start the container in its network namespace: {e}; run `vagga doctor` to check this host"
+            )
+        })
+    };
+    // If the helper process failed after forking the container's init process, the init process exits when its channel
+    // is closed.
+    let init = fork_through_helper(run_helper)
+        .map_err(spawn_error)?
+        .ok_or_else(|| {
+            VaggaError::new("cannot start the container in its network namespace; see the error above")
+        })?;
+    Ok(ContainerProcessHandle::new(process, init, ours))
+}
+
+/// Calls `run_helper` in a short-lived process, which forks with `clone_parent` and writes the new PID to the file.
+/// Returns that new child of this process, or `None` if the helper has failed.
+pub(crate) fn fork_through_helper(
+    run_helper: impl FnOnce(File) -> io::Result<()>,
+) -> io::Result<Option<ChildProcess>> {
+    let (pid_reader, pid_writer) = process::pipe()?;
+    let ForkParentOrChild::Parent(helper) = process::fork(NamespaceFlags::empty())? else {
+        drop(pid_reader);
+        let result = run_helper(File::from(pid_writer));
+        process::exit_now(if result.is_ok() { 0 } else { exit::LAUNCHER.into() })
+    };
+    // `run_helper` can own descriptors that only the child may keep.
+    drop((run_helper, pid_writer));
+    let mut pid_bytes = [0; 4];
+    let read_result = File::from(pid_reader).read_exact(&mut pid_bytes);
+    match process::wait(Some(helper.pid), ChildWaitOptions::default())? {
+        Some((_, ChildWaitStatus::Exited(0))) => read_result?,
+        _ => return Ok(None),
     }
+    let pid = i32::from_ne_bytes(pid_bytes);
+    let pidfd = pidfd::open(pid).ok();
+    Ok(Some(ChildProcess { pid, pidfd }))
 }
 
 /// Forks the container's init process, reports its PID, writes its UID and GID maps and sends it the start

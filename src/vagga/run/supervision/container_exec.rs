@@ -36,6 +36,7 @@ use super::terminal::HANDLED_SIGNALS;
 use crate::detach;
 use crate::planning::terminal_name;
 use crate::session::{CommandStartSettings, InteractiveDefaults, ServiceSettingOverrides};
+use crate::setup::spawner;
 
 /// Maximum time to wait for a container's setup, which may copy an image or fill a volume.
 const SETUP_TIMEOUT: Duration = Duration::from_secs(60);
@@ -239,32 +240,15 @@ fn start(
     target: &ProcessNamespacesToJoin,
     exec: &dyn Fn() -> VaggaError,
 ) -> io::Result<ContainerProcessHandle> {
-    let (pid_reader, pid_writer) = process::pipe()?;
-    match process::fork(NamespaceFlags::empty())? {
-        ForkParentOrChild::Child => {
-            drop(pid_reader);
-            let result = spawn(target, exec, File::from(pid_writer));
-            if let Err(e) = &result {
-                common::report!(
-                    "vagga: cannot enter the container: {e}; check with `vagga ps` that it is still \
-                     running"
-                );
-            }
-            process::exit_now(if result.is_ok() { 0 } else { exit::LAUNCHER.into() })
-        }
-        ForkParentOrChild::Parent(spawner) => {
-            drop(pid_writer);
-            let mut pid_bytes = [0; 4];
-            let read_result = File::from(pid_reader).read_exact(&mut pid_bytes);
-            match process::wait(Some(spawner.pid), ChildWaitOptions::default())? {
-                Some((_, ChildWaitStatus::Exited(0))) => read_result?,
-                _ => return Err(io::Error::other("see the error above")),
-            }
-            let pid = i32::from_ne_bytes(pid_bytes);
-            let pidfd = pidfd::open(pid).ok();
-            Ok(ContainerProcessHandle::without_init(ChildProcess { pid, pidfd }))
-        }
-    }
+    let program = spawner::fork_through_helper(|pid_writer| {
+        spawn(target, exec, pid_writer).inspect_err(|e| {
+            common::report!(
+                "vagga: cannot enter the container: {e}; check with `vagga ps` that it is still running"
+            )
+        })
+    })?;
+    let program = program.ok_or_else(|| io::Error::other("see the error above"))?;
+    Ok(ContainerProcessHandle::without_init(program))
 }
 
 fn spawn(
