@@ -22,11 +22,11 @@ pub struct AnonymousVolumeOwner<'a> {
 }
 
 impl<'a> AnonymousVolumeOwner<'a> {
-    /// Returns the volume owner that stands for the top-level command `command`.
-    pub fn command(command: &'a str) -> AnonymousVolumeOwner<'a> {
-        AnonymousVolumeOwner {
-            command,
-            service: None,
+    /// Returns the volume owner that stands for the top-level command `command`, or for its `service`.
+    pub fn new(command: &'a str, service: Option<&'a str>) -> AnonymousVolumeOwner<'a> {
+        match service {
+            Some(service) => AnonymousVolumeOwner::service(command, service),
+            None => AnonymousVolumeOwner { command, service },
         }
     }
 
@@ -121,7 +121,7 @@ mod tests {
             name("..", "../db", "/a/b"),
             name(&long, &long, &format!("/{long}/1")),
             name(&long, &long, &format!("/{long}/2")),
-            AnonymousVolumeOwner::command("db").volume_name(Path::new("/a/b")),
+            AnonymousVolumeOwner::new("db", None).volume_name(Path::new("/a/b")),
         ];
         assert_eq!(BTreeSet::from(names.clone()).len(), names.len());
         for name in names {
@@ -137,6 +137,6 @@ mod tests {
         let owner = AnonymousVolumeOwner::service("up", "db");
         assert!(owner.owns(&name("up", "db", "/data.d")));
         assert!(!owner.owns(&name("up", "db2", "/data")) && !owner.owns("up.db.backup"));
-        assert!(!AnonymousVolumeOwner::command("up").owns(&name("up", "db", "/data")));
+        assert!(!AnonymousVolumeOwner::new("up", None).owns(&name("up", "db", "/data")));
     }
 }

@@ -2,9 +2,9 @@
 //! requested, and determines the containers that they need.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
 
 use vagga_base::failure::VaggaError;
+use vagga_project::config::volume_usage::effective_volumes;
 use vagga_project::config::{
     ProjectCommandConfig, ProjectConfig, ServiceGroupConfig, ServiceSpec, VaggaVolumeConfig, references,
 };
@@ -193,18 +193,6 @@ pub fn all_prerequisites<'a>(
     visited
 }
 
-/// Returns the volumes of a command or service. Volumes that the command or service defines override those of
-/// its container.
-fn volumes<'a>(
-    config: &'a ProjectConfig,
-    info: &'a ServiceSpec,
-) -> BTreeMap<&'a PathBuf, &'a VaggaVolumeConfig> {
-    let container = config.containers.get(&info.container);
-    let mut all: BTreeMap<&PathBuf, &VaggaVolumeConfig> = container.iter().flat_map(|c| &c.volumes).collect();
-    all.extend(&info.volumes);
-    all
-}
-
 /// Returns each missing persistent volume together with the command that initializes it.
 fn init_commands<'a>(
     config: &'a ProjectConfig,
@@ -214,7 +202,7 @@ fn init_commands<'a>(
 ) -> Vec<(&'a str, &'a str)> {
     let mut missing: Vec<(&str, &str)> = Vec::new();
     for info in processes(command, arguments) {
-        for volume in volumes(config, info).into_values() {
+        for volume in effective_volumes(config, info).into_values() {
             if let VaggaVolumeConfig::Persistent(p) = volume {
                 let declared = p.init_command.as_deref();
                 let init = declared.or_else(|| references::init_commands(config, &p.name).next());
@@ -253,13 +241,9 @@ pub fn mounted_containers<'a>(
     config: &'a ProjectConfig,
     info: &'a ServiceSpec,
 ) -> impl Iterator<Item = &'a String> {
-    volumes(config, info)
+    effective_volumes(config, info)
         .into_values()
-        .filter_map(|volume| match volume {
-            VaggaVolumeConfig::Container(name) => Some(name),
-            VaggaVolumeConfig::Snapshot(snapshot) => snapshot.container.as_ref(),
-            _ => None,
-        })
+        .filter_map(references::source_container)
 }
 
 /// Returns the containers that `run` needs: the containers mounted as volumes of `container`, followed by
@@ -269,11 +253,7 @@ pub fn containers_for_run(config: &ProjectConfig, container: &str) -> Result<Vec
     let volumes = config.containers.get(container).map(|c| &c.volumes);
     let mut required: Vec<String> = Vec::new();
     for volume in volumes.into_iter().flat_map(BTreeMap::values) {
-        let name = match volume {
-            VaggaVolumeConfig::Container(name) => Some(name),
-            VaggaVolumeConfig::Snapshot(s) => s.container.as_ref(),
-            _ => None,
-        };
+        let name = references::source_container(volume);
         if let Some(name) = name.filter(|n| *n != container && !required.contains(n)) {
             names::check_container(config, name)?;
             required.push(name.clone());

@@ -96,10 +96,7 @@ impl LithosExportableCommand<'_> {
     /// Returns the command or service that this process comes from. The names of the process's anonymous
     /// volumes are derived from that command or service.
     pub fn volume_owner(&self) -> AnonymousVolumeOwner<'_> {
-        match self.service {
-            Some(service) => AnonymousVolumeOwner::service(self.command, service),
-            None => AnonymousVolumeOwner::command(self.command),
-        }
+        AnonymousVolumeOwner::new(self.command, self.service)
     }
 }
 

@@ -112,10 +112,7 @@ impl PlannedReleaseProcess {
     }
 
     pub fn volume_owner(&self) -> AnonymousVolumeOwner<'_> {
-        match &self.child {
-            Some(service) => AnonymousVolumeOwner::service(&self.command, service),
-            None => AnonymousVolumeOwner::command(&self.command),
-        }
+        AnonymousVolumeOwner::new(&self.command, self.child.as_deref())
     }
 
     /// Copies the decisions of the record to the places where the export and the nodes read them.

@@ -7,7 +7,7 @@ use common::application::process::DeployedApplication;
 use sys::fs::FileKind;
 use vagga_base::anonymous_volume::AnonymousVolumeOwner;
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
-use vagga_project::config::volume_usage::specs_with_volume_owners;
+use vagga_project::config::volume_usage::{effective_volumes, specs_with_volume_owners};
 use vagga_project::config::{ProjectConfig, ServiceSpec, VaggaProject, VaggaVolumeConfig};
 use vagga_project::images::build;
 use vagga_project::storage::{ImageStartupConfig, ProjectStorage};
@@ -79,15 +79,11 @@ impl<'a> DevelopmentService<'a> {
 }
 
 fn services(config: &ProjectConfig) -> Vec<DevelopmentService<'_>> {
-    let services = specs_with_volume_owners(config).map(|(name, volume_owner, info)| {
-        let container = config.containers.get(&info.container);
-        let inherited = container.into_iter().flat_map(|container| &container.volumes);
-        DevelopmentService {
-            name,
-            volume_owner,
-            info,
-            mounts: inherited.chain(&info.volumes).collect(),
-        }
+    let services = specs_with_volume_owners(config).map(|(name, volume_owner, info)| DevelopmentService {
+        name,
+        volume_owner,
+        info,
+        mounts: effective_volumes(config, info),
     });
     services.collect()
 }

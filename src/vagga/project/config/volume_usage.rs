@@ -1,6 +1,7 @@
 //! Finds the persistent volumes that a configuration uses.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 
 use vagga_base::anonymous_volume::AnonymousVolumeOwner;
 
@@ -10,6 +11,16 @@ use super::{CommandScriptOrArgv, ProjectConfig, ServiceSpec, VaggaVolumeConfig, 
 pub fn is_volume_used(config: &ProjectConfig, key: &str) -> bool {
     referenced_volumes(config).contains(key)
         || image_volume_owners(config).iter().any(|owner| owner.owns(key))
+}
+
+/// Returns the volumes of a command or service by mount point. Its own volumes override those of its container.
+pub fn effective_volumes<'a>(
+    config: &'a ProjectConfig,
+    spec: &'a ServiceSpec,
+) -> BTreeMap<&'a PathBuf, &'a VaggaVolumeConfig> {
+    let container = config.containers.get(&spec.container);
+    let inherited = container.into_iter().flat_map(|container| &container.volumes);
+    inherited.chain(&spec.volumes).collect()
 }
 
 /// Returns the names of the persistent volumes that any container or command refers to.
@@ -36,12 +47,13 @@ pub fn specs_with_volume_owners(
     config: &ProjectConfig,
 ) -> impl Iterator<Item = (&str, AnonymousVolumeOwner<'_>, &ServiceSpec)> {
     config.commands.iter().flat_map(|(name, command)| {
-        command
-            .specs()
-            .into_iter()
-            .map(move |(service, spec)| match service {
-                Some(service) => (service, AnonymousVolumeOwner::service(name, service), spec),
-                None => (name.as_str(), AnonymousVolumeOwner::command(name), spec),
-            })
+        let specs = command.specs().into_iter();
+        specs.map(move |(service, spec)| {
+            (
+                service.unwrap_or(name),
+                AnonymousVolumeOwner::new(name, service),
+                spec,
+            )
+        })
     })
 }

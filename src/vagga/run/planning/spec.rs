@@ -318,10 +318,7 @@ impl InvocationWideSettings<'_> {
     }
 
     fn volume_owner(&self) -> Option<AnonymousVolumeOwner<'_>> {
-        Some(match self.service {
-            Some(service) => AnonymousVolumeOwner::service(self.command?, service),
-            None => AnonymousVolumeOwner::command(self.command?),
-        })
+        Some(AnonymousVolumeOwner::new(self.command?, self.service))
     }
 
     fn environ(

@@ -19,10 +19,8 @@ use nix::fcntl::OFlag;
 use sys::namespace::{owner, setns};
 use sys::path::ConfinedRootDir;
 use sys::proc::{ProcPidStatFields, ProcfsReader, find_field, parse_numbers};
-use sys::process::{
-    self, ChildProcess, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags,
-};
-use sys::{at, capability, deadline, descriptors, pidfd};
+use sys::process::{self, ChildProcess, ForkParentOrChild, NamespaceFlags};
+use sys::{at, capability, deadline, descriptors};
 use vagga_base::environ_file::EnvironmentVariableMap;
 use vagga_base::failure::{IoErrorContextExt, VaggaError, exit};
 use vagga_base::ids::privileges;

@@ -16,6 +16,7 @@ use super::home;
 pub use super::service_mounts::DefaultMountConvention;
 use super::service_mounts::{ServiceMount, service_mounts};
 use vagga_base::failure::{VaggaError, exit};
+use vagga_project::config::volume_usage::effective_volumes;
 use vagga_project::config::{ProjectConfig, ServiceSpec, VaggaContainerConfig, VaggaVolumeConfig};
 use vagga_project::storage::masking::{self, MaskedProjectDirs};
 
@@ -171,14 +172,14 @@ fn home_cache(
 
 /// Returns the names of the `!Persistent` volumes that a command mounts.
 pub fn persistent_volume_names(config: &ProjectConfig, info: &ServiceSpec) -> BTreeSet<String> {
-    let container = config.containers.get(&info.container);
-    let mut all: BTreeMap<&PathBuf, &VaggaVolumeConfig> = container.iter().flat_map(|c| &c.volumes).collect();
-    all.extend(&info.volumes);
     let name = |volume: &VaggaVolumeConfig| match volume {
         VaggaVolumeConfig::Persistent(persistent) => Some(persistent.name.clone()),
         _ => None,
     };
-    all.into_values().filter_map(name).collect()
+    effective_volumes(config, info)
+        .into_values()
+        .filter_map(name)
+        .collect()
 }
 
 /// Returns whether `/dev/shm` is private to the container. That is the default, but a volume can replace it.
