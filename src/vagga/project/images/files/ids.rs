@@ -9,6 +9,8 @@ use vagga_base::failure::VaggaError;
 use vagga_base::ids::{self, ContainerIdMaps};
 use vagga_base::sandbox;
 
+use crate::storage::ContainerImage;
+
 /// Size limit for a UID or GID map file that is stored with an image. The kernel accepts at most 340 lines in
 /// a map.
 const MAX_MAP_BYTES: u64 = 16 << 10;
@@ -50,6 +52,19 @@ impl ImageFileIdMaps {
                 has_build_maps: false,
             },
         })
+    }
+
+    /// Uses the ID maps with which `image` was built, so that its owners can be exported. Fails if they are unavailable.
+    pub fn for_export(image: &ContainerImage) -> Result<ImageFileIdMaps, VaggaError> {
+        let maps = ImageFileIdMaps::for_image(&image.dir)?;
+        if !maps.has_build_maps {
+            return Err(VaggaError::new(format!(
+                "{:?} was built with user or group IDs that are not available to the current user",
+                image.dir
+            ))
+            .with_hint(format!("rebuild it with `vagga build --force {}`", image.name)));
+        }
+        Ok(maps)
     }
 
     /// Uses all available IDs, with each subordinate ID mapped to itself.

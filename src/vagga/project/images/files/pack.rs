@@ -57,14 +57,7 @@ pub fn pack(
     epoch: i64,
     out: &File,
 ) -> Result<(), VaggaError> {
-    let namespace = ImageFileIdMaps::for_image(&image.dir)?;
-    if !namespace.has_build_maps {
-        return Err(fail(format!(
-            "{:?} was built with user or group IDs that are not available to the current user",
-            image.dir
-        ))
-        .with_hint(format!("rebuild it with `vagga build --force {}`", image.name)));
-    }
+    let namespace = ImageFileIdMaps::for_export(image)?;
     if read_environ(&image.dir).is_ok_and(|environ| !environ.is_empty()) {
         common::report!(
             "warning: the archive does not include the environment variables that container {:?} inherits \

@@ -80,17 +80,7 @@ impl OciExportParams<'_> {
     /// Writes the OCI layout from a user namespace with the image's UID and GID maps, so that file owners are
     /// recorded as the container sees them.
     fn write_in_namespace(&self, dir: &Path) -> Result<(), VaggaError> {
-        let view = ImageFileIdMaps::for_image(&self.image.dir)?;
-        if !view.has_build_maps {
-            let reason = format!(
-                "{:?} was built with user or group IDs that are not available to the current user",
-                self.image.dir
-            );
-            return Err(fail(reason).with_hint(format!(
-                "rebuild it with `vagga build --force {}`",
-                self.image.name
-            )));
-        }
+        let view = ImageFileIdMaps::for_export(self.image)?;
         let status = view.run(|| match self.write_layout(dir) {
             Ok(()) => 0,
             Err(e) => {
