@@ -11,7 +11,9 @@ use orchestration::vagga_project::config::settings::USER_SETTINGS;
 
 fuzz_target!(|bytes: &[u8]| {
     for kind in [CONFIG, USER_SETTINGS] {
-        if let Err(problems) = YamlDocument::parse_bytes("fuzz.yaml", bytes).check(&kind) {
+        if let Err(problems) =
+            YamlDocument::parse_bytes("fuzz.yaml", bytes).decode::<serde_json::Value>(&kind)
+        {
             let _ = problems.to_string();
         }
     }

@@ -13,7 +13,7 @@ use vagga_project::config::schema::CONFIG;
 fn validate(bytes: &[u8]) -> Result<(), String> {
     let document = YamlDocument::parse_bytes("hostile.yaml", bytes);
     document
-        .check(&CONFIG)
+        .decode::<serde_json::Value>(&CONFIG)
         .map(drop)
         .map_err(|problems| problems.to_string())
 }

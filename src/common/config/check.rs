@@ -1,10 +1,13 @@
 //! Validates a YAML tree against a schema, fills in defaults and converts scalars to typed values.
+//!
+//! The result is the JSON form of the configuration's Rust type. A YAML tag becomes the name of an enum variant.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use quire::Pos;
 use quire::ast::{Ast, NullKind, ScalarKind, Tag};
+use serde_json::{Map, Value, json};
 
 use super::compose_hints;
 use super::duration;
@@ -18,7 +21,6 @@ use super::schema::{
 };
 use super::source::{ConfigSourceLocation, ConfigSourceMap};
 use super::suggest::closest;
-use super::value::ValidatedConfigValue;
 
 /// Maximum number of errors to collect from one document. More errors would not help the user, and each error
 /// is expensive, because finding its location scans the source text.
@@ -58,21 +60,21 @@ impl<'a> SchemaValidator<'a> {
 
     /// Validates `ast` against `kind` and returns the typed value. An invalid value is reported and replaced
     /// with null.
-    pub fn check(&mut self, ast: Ast, kind: &ConfigValueSchema) -> ValidatedConfigValue {
+    pub fn check(&mut self, ast: Ast, kind: &ConfigValueSchema) -> Value {
         match kind {
             ConfigValueSchema::List(element) => self.list(ast, element, false),
             ConfigValueSchema::NonEmptyList(element) => self.list(ast, element, true),
             ConfigValueSchema::Map(rule, value) => self.map(ast, *rule, value),
-            ConfigValueSchema::Nullable(_) if is_null(&ast) => ValidatedConfigValue::Null,
+            ConfigValueSchema::Nullable(_) if is_null(&ast) => Value::Null,
             ConfigValueSchema::Nullable(inner) => self.check(ast, inner),
-            ConfigValueSchema::PathDefault(path) if is_null(&ast) => ValidatedConfigValue::Word(path),
+            ConfigValueSchema::PathDefault(path) if is_null(&ast) => (*path).into(),
             ConfigValueSchema::Structure(structure) => self.structure(ast, structure),
             ConfigValueSchema::Tagged { variants, default } => self.tagged(ast, variants, *default),
             ConfigValueSchema::Or(ConfigValueSchema::Tagged { variants, default }, more) => {
                 self.tagged(ast, &[*variants, *more].concat(), *default)
             }
             ConfigValueSchema::Nothing => self.expect_null(ast),
-            ConfigValueSchema::Anything => ValidatedConfigValue::Null,
+            ConfigValueSchema::Anything => Value::Null,
             ConfigValueSchema::ShellOrCommand => self.shell_or_command(ast),
             ConfigValueSchema::Or(_, variants) if has_tag(ast.tag(), variants) => {
                 self.tagged(ast, variants, None)
@@ -97,20 +99,15 @@ impl<'a> SchemaValidator<'a> {
         }
     }
 
-    fn report(
-        &mut self,
-        stage: ConfigErrorStage,
-        location: ConfigSourceLocation,
-        text: String,
-    ) -> ValidatedConfigValue {
+    fn report(&mut self, stage: ConfigErrorStage, location: ConfigSourceLocation, text: String) -> Value {
         if self.problems.len() < MAX_PROBLEMS {
             let location = self.sources.skip_whitespace(location);
             self.problems.push(ConfigDiagnostic::new(stage, location, text));
         }
-        ValidatedConfigValue::Null
+        Value::Null
     }
 
-    fn invalid(&mut self, pos: &Pos, text: impl Into<String>) -> ValidatedConfigValue {
+    fn invalid(&mut self, pos: &Pos, text: impl Into<String>) -> Value {
         self.report(
             ConfigErrorStage::Validation,
             self.sources.location(pos),
@@ -127,11 +124,7 @@ impl<'a> SchemaValidator<'a> {
         }
     }
 
-    fn invalid_at(
-        &mut self,
-        location: ConfigSourceLocation,
-        text: impl Into<String>,
-    ) -> ValidatedConfigValue {
+    fn invalid_at(&mut self, location: ConfigSourceLocation, text: impl Into<String>) -> Value {
         self.report(ConfigErrorStage::Validation, location, text.into())
     }
 
@@ -141,7 +134,7 @@ impl<'a> SchemaValidator<'a> {
         location: ConfigSourceLocation,
         text: String,
         note: Option<String>,
-    ) -> ValidatedConfigValue {
+    ) -> Value {
         let index = self.problems.len();
         let value = self.invalid_at(location, text);
         if let Some(problem) = self.problems.get_mut(index) {
@@ -150,7 +143,7 @@ impl<'a> SchemaValidator<'a> {
         value
     }
 
-    fn decode_error(&mut self, pos: &Pos, text: String) -> ValidatedConfigValue {
+    fn decode_error(&mut self, pos: &Pos, text: String) -> Value {
         let path = self.path_text();
         self.report(ConfigErrorStage::Decode(path), self.sources.location(pos), text)
     }
@@ -165,11 +158,11 @@ impl<'a> SchemaValidator<'a> {
         if text.is_empty() { ".".into() } else { text }
     }
 
-    fn scalar(&mut self, text: String, pos: &Pos, kind: &ConfigValueSchema) -> ValidatedConfigValue {
+    fn scalar(&mut self, text: String, pos: &Pos, kind: &ConfigValueSchema) -> Value {
         match kind {
             ConfigValueSchema::Bool => match text.as_str() {
-                "true" => ValidatedConfigValue::Bool(true),
-                "false" => ValidatedConfigValue::Bool(false),
+                "true" => Value::Bool(true),
+                "false" => Value::Bool(false),
                 _ => self.decode_error(pos, format!("invalid boolean {text:?}; write true or false")),
             },
             ConfigValueSchema::Number { min, max } => {
@@ -194,7 +187,7 @@ impl<'a> SchemaValidator<'a> {
                 {
                     Ok(n) if n > max * 1000 => self.invalid(pos, format!("value must be at most {max}")),
                     Ok(n) if n < 0 => self.invalid(pos, "value must be at least 0"),
-                    Ok(n) => ValidatedConfigValue::Number(n),
+                    Ok(n) => n.into(),
                     Err(reason) => self.invalid(pos, format!("invalid number {text:?}: {reason}")),
                 }
             }
@@ -206,9 +199,7 @@ impl<'a> SchemaValidator<'a> {
                 format!("{text:?} is not a network in CIDR notation, such as 10.0.0.0/8"),
             ),
             ConfigValueSchema::Digits => match text.parse::<u64>() {
-                Ok(number) if text.bytes().all(|b| b.is_ascii_digit()) => {
-                    ValidatedConfigValue::Natural(number)
-                }
+                Ok(number) if text.bytes().all(|b| b.is_ascii_digit()) => number.into(),
                 _ => self.invalid(
                     pos,
                     format!("invalid number {text:?}: only decimal digits are allowed"),
@@ -219,21 +210,21 @@ impl<'a> SchemaValidator<'a> {
                 if let Some(reason) = path_error(&text, *rule) {
                     self.invalid(pos, reason);
                 }
-                ValidatedConfigValue::Text(text)
+                Value::String(text)
             }
             ConfigValueSchema::IdRange => match id_range(&text) {
-                Ok((start, end)) => ValidatedConfigValue::from_range(start, end),
+                Ok((start, end)) => json!({"start": start, "end": end}),
                 Err(reason) => self.decode_error(pos, format!("invalid range {text:?}: {reason}")),
             },
             ConfigValueSchema::Choice(words) => self.choice(&text, pos, words),
-            _ => ValidatedConfigValue::Text(text),
+            _ => Value::String(text),
         }
     }
 
-    fn choice(&mut self, text: &str, pos: &Pos, words: &'static [&'static str]) -> ValidatedConfigValue {
+    fn choice(&mut self, text: &str, pos: &Pos, words: &'static [&'static str]) -> Value {
         let word = text.replace('-', "_");
         if let Some(word) = words.iter().find(|w| **w == word) {
-            return ValidatedConfigValue::Word(word);
+            return (*word).into();
         }
         let known: Vec<String> = words.iter().map(|w| w.replace('_', "-")).collect();
         let text = format!("unknown value {text:?}, expected one of {}", known.join(", "));
@@ -246,11 +237,11 @@ impl<'a> SchemaValidator<'a> {
         text: &str,
         pos: &Pos,
         (min, max): (i64, i64),
-    ) -> ValidatedConfigValue {
+    ) -> Value {
         match parsed {
             Ok(n) if n < min => self.invalid(pos, format!("value must be at least {min}")),
             Ok(n) if n > max => self.invalid(pos, format!("value must be at most {max}")),
-            Ok(n) => ValidatedConfigValue::Number(n),
+            Ok(n) => n.into(),
             Err(reason) => {
                 let advice = if self.is_user_or_group_name(text) {
                     "; user and group names are not supported, so write the numeric ID that `id` prints"
@@ -277,7 +268,7 @@ impl<'a> SchemaValidator<'a> {
         key.filter(is_id).is_some() && text.starts_with(|c: char| c.is_ascii_alphabetic())
     }
 
-    fn duration(&mut self, text: &str, pos: &Pos, min: i64, max: i64) -> ValidatedConfigValue {
+    fn duration(&mut self, text: &str, pos: &Pos, min: i64, max: i64) -> Value {
         let seconds = text.parse::<u32>().map(|n| i64::from(n) * 1000);
         let millis = seconds.or_else(|_| {
             let parsed = duration::parse(text)?;
@@ -287,12 +278,12 @@ impl<'a> SchemaValidator<'a> {
         match millis {
             Ok(n) if n < min => self.invalid(pos, format!("duration must be at least {min}ms")),
             Ok(n) if n > max => self.invalid(pos, format!("duration must be at most {}s", max / 1000)),
-            Ok(n) => ValidatedConfigValue::Number(n),
+            Ok(n) => n.into(),
             Err(reason) => self.invalid(pos, reason),
         }
     }
 
-    fn list(&mut self, ast: Ast, element: &ConfigValueSchema, non_empty: bool) -> ValidatedConfigValue {
+    fn list(&mut self, ast: Ast, element: &ConfigValueSchema, non_empty: bool) -> Value {
         let location = self.location_of(&ast);
         let items = match ast {
             Ast::Seq(_, _, items) => items,
@@ -317,42 +308,32 @@ impl<'a> SchemaValidator<'a> {
             values.push(self.check(item, element));
             self.path.pop();
         }
-        ValidatedConfigValue::List(values)
+        Value::Array(values)
     }
 
-    fn shell_or_command(&mut self, ast: Ast) -> ValidatedConfigValue {
+    fn shell_or_command(&mut self, ast: Ast) -> Value {
         match ast {
-            Ast::Scalar(_, _, _, text) => {
-                ValidatedConfigValue::Tagged("Shell", Box::new(ValidatedConfigValue::Text(text)))
-            }
+            Ast::Scalar(_, _, _, text) => tagged_value("Shell", text.into()),
             Ast::Seq(pos, _, items) if items.is_empty() => {
                 let text = "`run` is an empty list; it must contain at least the program to run";
                 self.invalid(&pos, text)
             }
-            Ast::Seq(..) => ValidatedConfigValue::Tagged(
-                "Command",
-                Box::new(self.list(ast, &ConfigValueSchema::Text, false)),
-            ),
+            Ast::Seq(..) => tagged_value("Command", self.list(ast, &ConfigValueSchema::Text, false)),
             other => self.invalid_at(self.location_of(&other), "expected a string or a list"),
         }
     }
 
-    fn expect_null(&mut self, ast: Ast) -> ValidatedConfigValue {
+    fn expect_null(&mut self, ast: Ast) -> Value {
         if !is_null(&ast) {
             return self.invalid(
                 &ast.pos(),
                 format!("expected no value, found a {}; remove it", kind_name(&ast)),
             );
         }
-        ValidatedConfigValue::Null
+        Value::Null
     }
 
-    fn map(
-        &mut self,
-        ast: Ast,
-        rule: YamlMappingKeyConstraint,
-        kind: &ConfigValueSchema,
-    ) -> ValidatedConfigValue {
+    fn map(&mut self, ast: Ast, rule: YamlMappingKeyConstraint, kind: &ConfigValueSchema) -> Value {
         let (pos, items) = match ast {
             Ast::Map(pos, _, items) => (pos, items),
             Ast::Null(pos, _, NullKind::Implicit) => (pos, BTreeMap::new()),
@@ -363,34 +344,24 @@ impl<'a> SchemaValidator<'a> {
                 );
             }
         };
-        let mut values = Vec::with_capacity(items.len());
+        let mut values = Map::new();
         for (key, item) in items {
             let name = self.map_key(&key, rule, &pos, &item);
             self.path.push(YamlPathSegment::Name(key));
-            let value = self.check(item, kind);
-            let key = match self.path.pop() {
-                Some(YamlPathSegment::Name(key)) => key,
-                _ => String::new(),
-            };
-            values.push((name.unwrap_or(ValidatedConfigValue::Text(key)), value));
+            values.insert(name, self.check(item, kind));
+            self.path.pop();
         }
-        ValidatedConfigValue::Map(values)
+        Value::Object(values)
     }
 
-    /// Validates a mapping key against `rule`. Returns the typed key if it is not a string.
-    fn map_key(
-        &mut self,
-        key: &str,
-        rule: YamlMappingKeyConstraint,
-        map: &Pos,
-        item: &Ast,
-    ) -> Option<ValidatedConfigValue> {
+    /// Validates a mapping key against `rule`. Returns the key, with a port in decimal notation.
+    fn map_key(&mut self, key: &str, rule: YamlMappingKeyConstraint, map: &Pos, item: &Ast) -> String {
         let error = match rule {
             YamlMappingKeyConstraint::Any => None,
             YamlMappingKeyConstraint::Path(rule) => path_error(key, rule),
             YamlMappingKeyConstraint::FileName(taken) => file_name_error(key, taken),
             YamlMappingKeyConstraint::Port => match number::parse(key) {
-                Ok(port @ 1..=65535) => return Some(ValidatedConfigValue::Number(port)),
+                Ok(port @ 1..=65535) => return port.to_string(),
                 _ => Some(format!("invalid port {key:?}: expected a number from 1 to 65535")),
             },
         };
@@ -398,7 +369,7 @@ impl<'a> SchemaValidator<'a> {
             let location = self.key_location(key, map, item);
             self.invalid_at(location, error);
         }
-        None
+        key.into()
     }
 
     fn key_location(&self, key: &str, map: &Pos, item: &Ast) -> ConfigSourceLocation {
@@ -406,7 +377,7 @@ impl<'a> SchemaValidator<'a> {
         self.sources.key_location(key, self.sources.location(map), value)
     }
 
-    fn structure(&mut self, ast: Ast, structure: &ConfigStructSchema) -> ValidatedConfigValue {
+    fn structure(&mut self, ast: Ast, structure: &ConfigStructSchema) -> Value {
         let location = self.location_of(&ast);
         let (pos, items) = match ast {
             Ast::Map(pos, _, items) => (pos, items),
@@ -421,38 +392,38 @@ impl<'a> SchemaValidator<'a> {
                 return self.invalid_at(self.location_of(&other), text);
             }
         };
-        let mut present: Vec<&'static str> = Vec::with_capacity(items.len());
-        let mut values = Vec::with_capacity(items.len() + 12);
+        let mut values = Map::new();
         for (name, item) in items {
             match structure.find(&name) {
-                Some(key) if !present.contains(&key.name) => {
-                    present.push(key.name);
+                Some(key) if !values.contains_key(key.name) => {
                     self.path.push(YamlPathSegment::Key(key.name));
-                    let value = self.member(item, key);
+                    values.insert(key.name.into(), self.member(item, key));
                     self.path.pop();
-                    values.push((ValidatedConfigValue::Word(key.name), value));
                 }
                 _ if name.starts_with('_') => {}
                 duplicate_of => self.report_unexpected_key(&name, duplicate_of, &item, structure, &pos),
             }
         }
-        for key in structure.iter().filter(|key| !present.contains(&key.name)) {
-            match ValidatedConfigValue::default_of(key) {
-                Some(ValidatedConfigValue::Null) => {}
-                Some(value) => values.push((ValidatedConfigValue::Word(key.name), value)),
+        for key in structure.iter() {
+            if values.contains_key(key.name) {
+                continue;
+            }
+            match key.default_value() {
+                Some(Value::Null) => {}
+                Some(value) => _ = values.insert(key.name.into(), value),
                 None => self.report_missing_key(key, location),
             }
         }
-        ValidatedConfigValue::Map(values)
+        Value::Object(values)
     }
 
-    fn member(&mut self, item: Ast, key: &ConfigKeySchema) -> ValidatedConfigValue {
+    fn member(&mut self, item: Ast, key: &ConfigKeySchema) -> Value {
         let nullable = matches!(
             key.default,
             ConfigKeyDefault::Null | ConfigKeyDefault::TextOrNull(_)
         );
         if nullable && (is_null(&item) || is_nil(&item, &key.kind)) {
-            return ValidatedConfigValue::Null;
+            return Value::Null;
         }
         self.check(item, &key.kind)
     }
@@ -509,12 +480,7 @@ impl<'a> SchemaValidator<'a> {
         self.invalid_with_note(location, text, note);
     }
 
-    fn tagged(
-        &mut self,
-        ast: Ast,
-        variants: &[YamlTagSchema],
-        default: Option<&str>,
-    ) -> ValidatedConfigValue {
+    fn tagged(&mut self, ast: Ast, variants: &[YamlTagSchema], default: Option<&str>) -> Value {
         let tag = match (ast.tag(), default) {
             (Tag::LocalTag(tag), _) => tag.as_str(),
             (_, Some(default)) => default,
@@ -563,10 +529,14 @@ impl<'a> SchemaValidator<'a> {
         }
         let value = self.check(ast, &variant.kind);
         match variant.kind {
-            ConfigValueSchema::Nothing => ValidatedConfigValue::Word(variant.tag),
-            _ => ValidatedConfigValue::Tagged(variant.tag, Box::new(value)),
+            ConfigValueSchema::Nothing => variant.tag.into(),
+            _ => tagged_value(variant.tag, value),
         }
     }
+}
+
+fn tagged_value(tag: &str, value: Value) -> Value {
+    Value::from_iter([(tag, value)])
 }
 
 fn valid_tags_note(variants: &[YamlTagSchema]) -> String {

@@ -18,9 +18,8 @@ use super::guard::{self, YamlPlaceholderTable};
 use super::json_view::json_view;
 use super::problem::{ConfigDiagnostic, ConfigDiagnosticList, ConfigErrorStage};
 use super::schema::ConfigValueSchema;
-use super::source::{ConfigSourceLocation, ConfigSourceMap, ConfigSourceText};
+use super::source::{ConfigSourceLocation, ConfigSourceMap, ConfigSourceText, FILE_START};
 use super::tree;
-use super::value::ValidatedConfigValue;
 
 /// Maximum number of includes in one document. Repeated includes of a file count separately.
 const MAX_INCLUDES: usize = 500;
@@ -99,7 +98,7 @@ impl YamlDocument {
     }
 
     /// Validates only the top-level key `name` and returns its value, or `None` if it is missing or invalid.
-    pub fn top_level_value(&self, name: &str, kind: &ConfigValueSchema) -> Option<ValidatedConfigValue> {
+    pub fn top_level_value<T: DeserializeOwned>(&self, name: &str, kind: &ConfigValueSchema) -> Option<T> {
         let Some(Ast::Map(_, _, map)) = &self.tree else {
             return None;
         };
@@ -110,11 +109,11 @@ impl YamlDocument {
     ///
     /// Returns `None` if the key is missing. Fails if the value is invalid or the file is not a valid YAML
     /// mapping.
-    pub fn try_top_level_value(
+    pub fn try_top_level_value<T: DeserializeOwned>(
         &self,
         name: &str,
         kind: &ConfigValueSchema,
-    ) -> Result<Option<ValidatedConfigValue>, &'static str> {
+    ) -> Result<Option<T>, &'static str> {
         let map = match &self.tree {
             Some(Ast::Map(_, _, map)) if self.problems.list.is_empty() => map,
             _ => {
@@ -132,11 +131,11 @@ impl YamlDocument {
 
     /// Validates each entry of the mapping under the top-level key `name` separately. Returns the key and
     /// value of each entry, with `None` in place of an invalid value.
-    pub fn top_level_entries(
+    pub fn top_level_entries<T: DeserializeOwned>(
         &self,
         name: &str,
         kind: &ConfigValueSchema,
-    ) -> Vec<(String, Option<ValidatedConfigValue>)> {
+    ) -> Vec<(String, Option<T>)> {
         let section = match &self.tree {
             Some(Ast::Map(_, _, map)) => map.get(name),
             _ => None,
@@ -148,10 +147,12 @@ impl YamlDocument {
         entries.iter().map(entry).collect()
     }
 
-    fn validated(&self, ast: &Ast, kind: &ConfigValueSchema) -> Option<ValidatedConfigValue> {
+    fn validated<T: DeserializeOwned>(&self, ast: &Ast, kind: &ConfigValueSchema) -> Option<T> {
         let mut checker = SchemaValidator::new(&self.problems.sources);
         let value = checker.check(tree::copy(ast), kind);
-        checker.finish().is_empty().then_some(value)
+        serde_json::from_value(value)
+            .ok()
+            .filter(|_| checker.finish().is_empty())
     }
 
     /// Returns the location of the value at `path`, or of its closest existing ancestor.
@@ -219,48 +220,31 @@ impl YamlDocument {
         self.problems.list.push(problem);
     }
 
-    /// Validates the document against the schema `kind` and returns the typed value.
+    /// Validates the document against the schema `kind` and deserializes it into `T`.
     ///
-    /// In the result, keys are spelled with underscores, defaults are filled in and unset keys are omitted.
-    /// On failure, returns all errors. Validation is skipped if the document has syntax errors.
-    pub fn check(self, kind: &ConfigValueSchema) -> Result<ValidatedConfigValue, ConfigDiagnosticList> {
-        self.check_sources(kind).map(|(value, _)| value)
-    }
-
-    fn check_sources(
-        self,
-        kind: &ConfigValueSchema,
-    ) -> Result<(ValidatedConfigValue, ConfigSourceMap), ConfigDiagnosticList> {
+    /// `T` sees keys that are spelled with underscores, and the defaults of missing keys. On failure, returns all
+    /// errors. Validation is skipped if the document has syntax errors.
+    pub fn decode<T: DeserializeOwned>(self, kind: &ConfigValueSchema) -> Result<T, ConfigDiagnosticList> {
         let YamlDocument { tree, mut problems } = self;
         let has_syntax_errors = problems.list.iter().any(|p| p.stage != ConfigErrorStage::Version);
-        let mut value = ValidatedConfigValue::Null;
+        let mut value = serde_json::Value::Null;
         if let (Some(tree), false) = (tree, has_syntax_errors) {
             let mut checker = SchemaValidator::new(&problems.sources);
             value = checker.check(tree, kind);
             let found = checker.finish();
             problems.list.extend(found);
         }
-        if problems.list.is_empty() {
-            return Ok((value, problems.sources));
+        if !problems.list.is_empty() {
+            problems.sort();
+            return Err(problems);
         }
-        problems.sort();
-        Err(problems)
-    }
-
-    /// Validates the document against the schema `kind` and deserializes it into `T`.
-    pub fn decode<T: DeserializeOwned>(self, kind: &ConfigValueSchema) -> Result<T, ConfigDiagnosticList> {
-        let (value, sources) = self.check_sources(kind)?;
-        value.decode().map_err(|e| {
+        let sources = problems.sources;
+        serde_json::from_value(value).map_err(|e| {
             // The schema accepted a value that `T` cannot represent. This is a bug, but it is reported
             // instead of causing a panic.
-            let location = ConfigSourceLocation {
-                source: 0,
-                line: 1,
-                column: 1,
-            };
             let list = vec![ConfigDiagnostic::new(
                 ConfigErrorStage::Decode(".".into()),
-                location,
+                FILE_START,
                 e.to_string(),
             )];
             ConfigDiagnosticList { sources, list }
@@ -316,11 +300,7 @@ impl YamlDocumentLoader {
         let bytes = match bytes {
             Ok(bytes) => bytes,
             Err(reason) => {
-                let location = from.unwrap_or(ConfigSourceLocation {
-                    source: 0,
-                    line: 1,
-                    column: 1,
-                });
+                let location = from.unwrap_or(FILE_START);
                 let mut problem = ConfigDiagnostic::unreadable(path.display().to_string(), location, reason);
                 problem.excerpt = from.is_some();
                 self.report(problem);
@@ -419,11 +399,7 @@ impl YamlDocumentLoader {
             (Some(source), Some(line), Some(column)) => {
                 self.sources.borrow().location_at(source, line, column)
             }
-            _ => ConfigSourceLocation {
-                source: 0,
-                line: 1,
-                column: 1,
-            },
+            _ => FILE_START,
         };
         let stages = [
             ("Tokenizer Error: ", ConfigErrorStage::Tokenizer),

@@ -27,11 +27,11 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use serde::de::DeserializeOwned;
+use serde_json::{Map, Value};
 
 use super::schema::{
     ConfigKeyDefault, ConfigKeySchema, ConfigPathConstraint, ConfigValueSchema, YamlMappingKeyConstraint,
 };
-use super::value::{self, ValidatedConfigValue};
 
 /// A Rust type that has a configuration schema.
 pub trait HasConfigSchema {
@@ -142,17 +142,25 @@ impl ConfigKeyDefaultConverter<ConfigKeyDefault> {
 }
 
 /// Returns a `T` in which every key has its default value. Fails if `T` has a required key.
-pub fn defaults<T: HasConfigSchema + DeserializeOwned>() -> Result<T, value::ConfigDecodeError> {
-    match T::KIND {
-        ConfigValueSchema::Structure(structure) => ValidatedConfigValue::defaults_of(structure).decode(),
-        _ => ValidatedConfigValue::Map(Vec::new()).decode(),
-    }
+pub fn defaults<T: HasConfigSchema + DeserializeOwned>() -> serde_json::Result<T> {
+    with_defaults(Map::new())
+}
+
+/// Returns a `T` with the validated `values`, in which the other keys have their default.
+pub fn with_defaults<T: HasConfigSchema + DeserializeOwned>(
+    values: Map<String, Value>,
+) -> serde_json::Result<T> {
+    let mut entries = T::KIND.default_entries();
+    entries.extend(values);
+    serde_json::from_value(entries.into())
 }
 
 /// Returns the default of `key`, for `#[implement(Default)]`. A required key gets an empty value.
 pub fn default_value<T: Default + DeserializeOwned>(key: Option<&ConfigKeySchema>) -> T {
-    let value = key.and_then(ValidatedConfigValue::default_of);
-    value.and_then(|value| value.decode().ok()).unwrap_or_default()
+    let value = key.and_then(ConfigKeySchema::default_value);
+    value
+        .and_then(|value| serde_json::from_value(value).ok())
+        .unwrap_or_default()
 }
 
 /// Splits `keys` into the keys before `name` and the keys from `name` onwards. This lets a schema accept only

@@ -5,8 +5,8 @@
 //! * [`guard`] rejects input that could exhaust or crash the parser (excessive size or depth, alias bombs,
 //!   broken quoting) and rewrites standard YAML syntax that the quire parser does not support.
 //! * [`document`] parses the text with quire and resolves includes, merges and unpacking.
-//! * [`check`] validates the tree against a [`schema`] and fills in the defaults.
-//! * serde deserializes the validated value into the tool's own types.
+//! * [`check`] validates the tree against a [`schema`], fills in the defaults and returns a JSON value.
+//! * serde deserializes that value into the tool's own types.
 //!
 //! [`mod@write`] turns those types back into YAML.
 //!
@@ -33,7 +33,6 @@ pub mod schema;
 pub mod source;
 pub mod suggest;
 pub mod tree;
-pub mod value;
 pub mod write;
 
 use std::path::Path;
@@ -46,7 +45,6 @@ pub use schema::{
     ConfigKeyDefault, ConfigKeySchema, ConfigPathConstraint, ConfigStructSchema, ConfigValueSchema,
     YamlTagSchema,
 };
-pub use value::ValidatedConfigValue;
 
 /// Reads, validates and deserializes the YAML file at `path`.
 ///

@@ -3,6 +3,8 @@
 //! Schemas are plain data. They are used to validate documents and to generate the JSON Schema and the
 //! reference manual.
 
+use serde_json::{Map, Value, json};
+
 /// A syntactic constraint on a path in a configuration file. The file system is not accessed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ConfigPathConstraint {
@@ -202,6 +204,34 @@ impl ConfigKeySchema {
     pub const fn always_written(mut self) -> ConfigKeySchema {
         self.is_always_written = true;
         self
+    }
+
+    /// Returns the value to use if the key is missing, or `None` if the key is required.
+    pub fn default_value(&self) -> Option<Value> {
+        Some(match self.default {
+            ConfigKeyDefault::Required => return None,
+            ConfigKeyDefault::Null => Value::Null,
+            ConfigKeyDefault::Bool(flag) => flag.into(),
+            ConfigKeyDefault::Number(number) => number.into(),
+            ConfigKeyDefault::Text(text)
+            | ConfigKeyDefault::TextOrNull(text)
+            | ConfigKeyDefault::Tag(text) => text.into(),
+            ConfigKeyDefault::Words(words) => words.into(),
+            ConfigKeyDefault::List => json!([]),
+            ConfigKeyDefault::Map => self.kind.default_entries().into(),
+            ConfigKeyDefault::Ids(end) => json!([{"start": 0, "end": end}]),
+        })
+    }
+}
+
+impl ConfigValueSchema {
+    /// Returns the keys of a structure that have a default. Other kinds of value have none.
+    pub fn default_entries(&self) -> Map<String, Value> {
+        let ConfigValueSchema::Structure(structure) = self else {
+            return Map::new();
+        };
+        let entry = |key: &ConfigKeySchema| Some((key.name.into(), key.default_value()?));
+        structure.iter().filter_map(entry).collect()
     }
 }
 

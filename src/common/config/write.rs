@@ -15,7 +15,6 @@ use serde_json::{Map, Value};
 use super::keys::HasConfigSchema;
 use super::reference::dashed;
 use super::schema::{ConfigKeySchema, ConfigValueSchema, YamlMappingKeyConstraint};
-use super::value::ValidatedConfigValue;
 
 /// A top-level list of larger structs has one line per item.
 const MAX_INLINE_ITEM_KEYS: usize = 3;
@@ -56,11 +55,6 @@ pub fn flow(value: &Value) -> String {
 
 /// Like [`flow`], for a value that has a schema.
 pub fn flow_as(value: &Value, kind: &ConfigValueSchema) -> String {
-    YamlWriter::default().flow(value, kind)
-}
-
-/// Formats a number, a keyword or another value whose spelling depends on its schema `kind`.
-pub fn scalar(value: &Value, kind: &ConfigValueSchema) -> String {
     YamlWriter::default().flow(value, kind)
 }
 
@@ -188,7 +182,7 @@ pub fn entries<'a>(value: &'a Value, kind: &'a ConfigValueSchema) -> Vec<Entry<'
         ConfigValueSchema::Structure(structure) => {
             let written = |key: &'static ConfigKeySchema| {
                 let value = value.get(key.name)?;
-                (key.is_always_written || !is_default(key, value))
+                (key.is_always_written || key.default_value().as_ref() != Some(value))
                     .then(|| (dashed(key.name), value, &key.kind))
             };
             return structure.iter().filter_map(written).collect();
@@ -203,11 +197,6 @@ pub fn entries<'a>(value: &'a Value, kind: &'a ConfigValueSchema) -> Vec<Entry<'
         entries.sort_by(|a, b| Path::new(&a.0).cmp(Path::new(&b.0)));
     }
     entries
-}
-
-fn is_default(key: &ConfigKeySchema, value: &Value) -> bool {
-    let default = ValidatedConfigValue::default_of(key).and_then(|default| default.decode::<Value>().ok());
-    default.as_ref() == Some(value)
 }
 
 fn quoted(text: &str) -> String {

@@ -34,8 +34,8 @@ use std::path::Path;
 use serde::de::DeserializeOwned;
 
 use crate::config::document::read_limited;
-use crate::config::keys::HasConfigSchema;
-use crate::config::{ConfigDiagnosticList, ConfigValueSchema, ValidatedConfigValue, YamlDocument};
+use crate::config::keys::{HasConfigSchema, with_defaults};
+use crate::config::{ConfigDiagnosticList, ConfigValueSchema, YamlDocument};
 
 pub use container::{
     DaemonOrCommandMode, LithosContainerConfig, LithosVolumeConfig, TcpPortConfig, TemplateVariableType,
@@ -116,25 +116,20 @@ pub fn decode_valid_keys<T: LithosConfigFileKind>(
         return parse(&file, bytes).map_err(|problems| problems.first_line());
     };
     let document = YamlDocument::parse_bytes(&file, bytes);
-    let mut entries = Vec::new();
+    let mut values = serde_json::Map::new();
     for key in structure.iter() {
-        let value = match document.try_top_level_value(key.name, &key.kind) {
+        match document.try_top_level_value(key.name, &key.kind) {
+            Ok(Some(value)) => _ = values.insert(key.name.into(), value),
             Err(reason) if keys.contains(&key.name) => {
                 return Err(format!(
                     "{file}: {}: {reason}; run `lithos check` for details",
                     key.name
                 ));
             }
-            value => value
-                .ok()
-                .flatten()
-                .or_else(|| ValidatedConfigValue::default_of(key)),
-        };
-        entries.extend(value.map(|value| (ValidatedConfigValue::Word(key.name), value)));
+            _ => {}
+        }
     }
-    ValidatedConfigValue::Map(entries)
-        .decode()
-        .map_err(|e| format!("{file}: {e}"))
+    with_defaults(values).map_err(|e| format!("{file}: {e}"))
 }
 
 /// A kind of lithos configuration file.

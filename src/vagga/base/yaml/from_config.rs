@@ -1,7 +1,7 @@
 //! Converts a configuration type to the YAML that its schema reads.
 
 use common::config::keys::HasConfigSchema;
-use common::config::write::{entries, scalar};
+use common::config::write::{entries, flow_as};
 use common::config::{ConfigValueSchema, YamlTagSchema};
 use serde::Serialize;
 use serde_json::Value;
@@ -55,6 +55,6 @@ fn convert(value: &Value, kind: &ConfigValueSchema) -> GeneratedYamlValue {
         {
             GeneratedYamlValue::Plain(format!("{}s", millis / 1000))
         }
-        _ => GeneratedYamlValue::Plain(scalar(value, kind)),
+        _ => GeneratedYamlValue::Plain(flow_as(value, kind)),
     }
 }

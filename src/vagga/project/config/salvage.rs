@@ -17,14 +17,10 @@ use super::{ProjectConfig, VaggaContainerConfig};
 /// with the same names.
 pub fn recover_config(document: &YamlDocument) -> ProjectConfig {
     let paths = ConfigValueSchema::List(&ConfigValueSchema::Path(ConfigPathConstraint::Any));
-    let mixins: Option<Vec<PathBuf>> = document
-        .top_level_value("mixins", &paths)
-        .and_then(|v| v.decode().ok());
+    let mixins: Option<Vec<PathBuf>> = document.top_level_value("mixins", &paths);
     ProjectConfig {
         minimum_vagga: None,
-        compose: document
-            .top_level_value("compose", &ComposeSourceConfig::KIND)
-            .and_then(|v| v.decode().ok()),
+        compose: document.top_level_value("compose", &ComposeSourceConfig::KIND),
         mixins: mixins.unwrap_or_default(),
         commands: recover_section(
             document,
@@ -47,12 +43,9 @@ fn recover_section<T: DeserializeOwned>(
     kind: &ConfigValueSchema,
     placeholder: impl Fn() -> T,
 ) -> BTreeMap<String, T> {
-    let parts = document.top_level_entries(name, kind).into_iter();
+    let parts = document.top_level_entries::<T>(name, kind).into_iter();
     parts
-        .map(|(name, value)| {
-            let value = value.and_then(|v| v.decode().ok());
-            (name, value.unwrap_or_else(&placeholder))
-        })
+        .map(|(name, value)| (name, value.unwrap_or_else(&placeholder)))
         .collect()
 }
 

@@ -145,12 +145,8 @@ mod tests {
             };
             for key in structure.iter().filter(|k| k.name != "site_settings") {
                 let text = format!("{}: {}", key.name, sample(&key.kind, true));
-                let value = YamlDocument::parse("t", &text).check(&kind).unwrap();
-                let set = value
-                    .into_entries()
-                    .into_iter()
-                    .map(|(k, v)| (k.as_str().unwrap().into(), v));
-                let decoded = VaggaSettings::from_values(set.collect());
+                let values = YamlDocument::parse("t", &text).decode(&kind).unwrap();
+                let decoded = common::config::keys::with_defaults::<VaggaSettings>(values);
                 assert!(decoded.is_ok(), "{text}: {decoded:?}");
             }
         }

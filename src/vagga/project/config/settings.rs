@@ -6,12 +6,11 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use common::config::keys::{keys, split, without_defaults};
+use common::config::keys::{defaults, keys, split, without_defaults};
 use common::config::schema::{
     ConfigKeySchema, ConfigPathConstraint, ConfigStructSchema, ConfigValueSchema, YamlMappingKeyConstraint,
     optional,
 };
-use common::config::value::{ConfigDecodeError, ValidatedConfigValue};
 use vagga_base::archive::DEFAULT_MAX_UNPACKED_BYTES;
 
 /// Default for the `source_date_epoch` setting, to which file timestamps in images are clamped: 2026-01-01.
@@ -122,27 +121,9 @@ keys! {
     }
 }
 
-/// Undecoded setting values by key, merged from several sources.
-pub type MergedRawSettings = BTreeMap<String, ValidatedConfigValue>;
-
-impl VaggaSettings {
-    /// Decodes `values`, using defaults for missing keys.
-    ///
-    /// Fails if a value has the wrong type, which schema validation should already have prevented.
-    pub fn from_values(mut values: MergedRawSettings) -> Result<VaggaSettings, ConfigDecodeError> {
-        let entries = VaggaSettings::KEYS.iter().filter_map(|key| {
-            let value = values
-                .remove(key.name)
-                .or_else(|| ValidatedConfigValue::default_of(key));
-            Some((ValidatedConfigValue::Word(key.name), value?))
-        });
-        ValidatedConfigValue::Map(entries.collect()).decode()
-    }
-}
-
 impl Default for VaggaSettings {
     fn default() -> VaggaSettings {
-        VaggaSettings::from_values(MergedRawSettings::new()).expect("every setting has a default")
+        defaults().expect("every setting has a default")
     }
 }
 

@@ -6,14 +6,19 @@ use std::path::{Path, PathBuf};
 use common::application::cluster_settings::{
     ClusterSettings, SETTINGS_VARIABLE, USER_SETTINGS_FILES, expand_home,
 };
+use common::config::YamlDocument;
+use common::config::keys::with_defaults;
 use common::config::problem::{ConfigDiagnosticList, ConfigErrorStage};
-use common::config::{ValidatedConfigValue, YamlDocument};
+use serde_json::{Map, Value};
 use vagga_base::failure::{VaggaError, exit};
 
 use super::VaggaSettings;
 use super::load::problems_to_failure;
 use super::lookup::warn_about_yml_files;
-use super::settings::{KEY_GROUPS, MergedRawSettings, PROJECT_SETTINGS, USER_SETTINGS};
+use super::settings::{KEY_GROUPS, PROJECT_SETTINGS, USER_SETTINGS};
+
+/// Validated values by key, before the sources are merged and decoded.
+type RawSettings = Map<String, Value>;
 
 /// The project's settings files, relative to the project root.
 const PROJECT_FILES: [&str; 2] = [".vagga.settings.yaml", ".vagga/settings.yaml"];
@@ -53,7 +58,7 @@ fn read_sources(
     project_files: &[&str],
 ) -> Result<VaggaSettings, VaggaError> {
     let home = env("HOME").filter(|home| !home.is_empty()).map(PathBuf::from);
-    let mut merged = MergedRawSettings::new();
+    let mut merged = RawSettings::new();
     if let Some(home) = &home {
         warn_about_yml_files(home, USER_SETTINGS_FILES.get(2..).unwrap_or_default());
     }
@@ -80,7 +85,7 @@ fn read_sources(
     for name in project_files {
         let path = root.join(name);
         if path.exists() && !is_user_file(&path) {
-            let value = YamlDocument::read(&path).check(&PROJECT_SETTINGS);
+            let value = YamlDocument::read(&path).decode(&PROJECT_SETTINGS);
             let value = value.map_err(|problems| problems_to_failure(&explain_forbidden_keys(problems)))?;
             merge(&mut merged, value);
         }
@@ -121,59 +126,40 @@ fn explain_forbidden_keys(mut problems: ConfigDiagnosticList) -> ConfigDiagnosti
 }
 
 fn merge_user(
-    merged: &mut MergedRawSettings,
+    merged: &mut RawSettings,
     document: YamlDocument,
     root: &Path,
     home: Option<&Path>,
 ) -> Result<(), VaggaError> {
-    let value = document
-        .check(&USER_SETTINGS)
+    let mut general: RawSettings = document
+        .decode(&USER_SETTINGS)
         .map_err(|problems| problems_to_failure(&problems))?;
-    let (sites, general): (Vec<_>, Vec<_>) = value
-        .into_entries()
-        .into_iter()
-        .partition(|(key, _)| key.as_str() == Some("site_settings"));
-    merge(merged, ValidatedConfigValue::Map(general));
-    for (_, sites) in sites {
-        let is_this_project = |key: &ValidatedConfigValue| {
-            let dir = key.as_str().and_then(|dir| resolve_path(dir, home).ok());
-            dir.is_some_and(|dir| Path::new(&dir) == root)
-        };
-        let site = sites
-            .into_entries()
-            .into_iter()
-            .find(|(key, _)| is_this_project(key));
-        if let Some((_, site)) = site {
-            merge(merged, site);
-        }
+    let sites = general.remove("site_settings");
+    merge(merged, general);
+    let is_this_project = |dir: &str| resolve_path(dir, home).is_ok_and(|dir| Path::new(&dir) == root);
+    if let Some(Value::Object(sites)) = sites
+        && let Some((_, Value::Object(site))) = sites.into_iter().find(|(dir, _)| is_this_project(dir))
+    {
+        merge(merged, site);
     }
     Ok(())
 }
 
-/// Merges the non-null keys of `value` into `merged`. Existing values are replaced, except for
+/// Merges the non-null keys of `values` into `merged`. Existing values are replaced, except for
 /// `ACCUMULATING_KEYS`.
-fn merge(merged: &mut MergedRawSettings, value: ValidatedConfigValue) {
-    for (key, value) in value.into_entries() {
-        let Some(key) = key.as_str().filter(|_| value != ValidatedConfigValue::Null) else {
-            continue;
-        };
-        let accumulates = ACCUMULATING_KEYS.contains(&key);
-        match (merged.get_mut(key), value) {
-            (Some(ValidatedConfigValue::Map(old)), ValidatedConfigValue::Map(new)) if accumulates => {
-                old.retain(|(key, _)| new.iter().all(|(other, _)| other != key));
-                old.extend(new);
-            }
-            (Some(ValidatedConfigValue::List(old)), ValidatedConfigValue::List(new)) if accumulates => {
-                old.extend(new)
-            }
-            (_, value) => {
-                merged.insert(key.to_string(), value);
-            }
+fn merge(merged: &mut RawSettings, values: RawSettings) {
+    for (key, value) in values {
+        let accumulates = ACCUMULATING_KEYS.contains(&key.as_str());
+        match (merged.get_mut(&key), value) {
+            (_, Value::Null) => {}
+            (Some(Value::Object(old)), Value::Object(new)) if accumulates => old.extend(new),
+            (Some(Value::Array(old)), Value::Array(new)) if accumulates => old.extend(new),
+            (_, value) => _ = merged.insert(key, value),
         }
     }
 }
 
-fn decode(mut merged: MergedRawSettings, home: Option<&Path>) -> Result<VaggaSettings, VaggaError> {
+fn decode(mut merged: RawSettings, home: Option<&Path>) -> Result<VaggaSettings, VaggaError> {
     let shared = merged.get("shared_cache").cloned();
     for key in [
         "storage_dir",
@@ -182,22 +168,22 @@ fn decode(mut merged: MergedRawSettings, home: Option<&Path>) -> Result<VaggaSet
         "deploy_key",
         "deploy_known_hosts",
     ] {
-        let text = merged.get(key).and_then(ValidatedConfigValue::as_str);
+        let text = merged.get(key).and_then(Value::as_str);
         if let Some(path) = text.map(|text| resolve_path(text, home)) {
-            merged.insert(key.into(), ValidatedConfigValue::Text(path?));
+            merged.insert(key.into(), path?.into());
         }
     }
-    if let Some(ValidatedConfigValue::Map(volumes)) = merged.get_mut("external_volumes") {
-        for (_, path) in volumes {
+    if let Some(Value::Object(volumes)) = merged.get_mut("external_volumes") {
+        for path in volumes.values_mut() {
             if let Some(text) = path.as_str() {
-                *path = ValidatedConfigValue::Text(resolve_path(text, home)?);
+                *path = Value::String(resolve_path(text, home)?);
             }
         }
     }
-    if shared == Some(ValidatedConfigValue::Bool(false)) {
+    if shared == Some(Value::Bool(false)) {
         merged.remove("cache_dir");
     }
-    VaggaSettings::from_values(merged).map_err(|e| {
+    with_defaults(merged).map_err(|e| {
         VaggaError::new(format!(
             "cannot merge the settings: {e}; check ~/.vagga.yaml, ~/.config/vagga/settings.yaml, \
              ~/.vagga/settings.yaml, VAGGA_SETTINGS, and the project's .vagga.settings.yaml and \

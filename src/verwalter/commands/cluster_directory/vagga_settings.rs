@@ -148,6 +148,5 @@ fn select_file() -> Result<(PathBuf, String), String> {
 
 fn deploy_to(document: &YamlDocument) -> Vec<String> {
     let value = document.try_top_level_value("deploy_to", &<Vec<String>>::KIND);
-    let addresses = value.ok().flatten().and_then(|value| value.decode().ok());
-    addresses.unwrap_or_default()
+    value.ok().flatten().unwrap_or_default()
 }

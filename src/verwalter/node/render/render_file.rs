@@ -128,15 +128,10 @@ impl RenderFileConfig {
     /// Loads a render file. The error lists all problems, including unknown placeholders in commands.
     pub fn load(path: &Path) -> Result<RenderFileConfig, ConfigDiagnosticList> {
         let mut document = YamlDocument::read(path);
-        let names = document.top_level_value(
-            "templates",
-            &ConfigValueSchema::Map(YamlMappingKeyConstraint::Any, &ConfigValueSchema::Text),
-        );
-        let names = names.map_or(Vec::new(), |names| names.into_entries());
-        let files = names
-            .iter()
-            .filter_map(|(name, _)| Some((name.as_str()?, "/")))
-            .collect();
+        let templates: BTreeMap<String, String> = document
+            .top_level_value("templates", &<BTreeMap<String, String>>::KIND)
+            .unwrap_or_default();
+        let files = templates.keys().map(|name| (name.as_str(), "/")).collect();
         let placeholders = RenderCommandPlaceholders {
             role: "role",
             files: &files,
@@ -168,8 +163,7 @@ fn check_items<T: HasConfigSchema + DeserializeOwned>(
     key: &str,
     check: impl Fn(&T) -> Option<String>,
 ) {
-    let list = document.top_level_value(key, &<Vec<T>>::KIND);
-    let items: Vec<T> = list.and_then(|list| list.decode().ok()).unwrap_or_default();
+    let items: Vec<T> = document.top_level_value(key, &<Vec<T>>::KIND).unwrap_or_default();
     for (number, item) in items.iter().enumerate() {
         if let Some(text) = check(item)
             && let Some(location) = document.location_of(&[key.into(), number.to_string()])
