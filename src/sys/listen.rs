@@ -12,7 +12,7 @@ use nix::unistd::{setfsgid, setfsuid};
 use crate::process::check_errno;
 
 /// Socket options for a listening TCP socket.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde_derive::Serialize, serde_derive::Deserialize)]
 pub struct TcpListenOptions {
     /// Sets `SO_REUSEADDR`, so that connections left over from a previous listener do not block the bind.
     pub reuse_addr: bool,
@@ -21,6 +21,7 @@ pub struct TcpListenOptions {
     /// Sets `O_NONBLOCK` on the socket.
     pub non_block: bool,
     /// Clears `IPV6_V6ONLY`, so that a socket bound to `::` also accepts IPv4 connections.
+    #[serde(default)]
     pub dual_stack: bool,
     /// Maximum number of connections waiting for accept(2).
     pub backlog: i32,
@@ -106,8 +107,8 @@ pub fn tcp_owned(address: SocketAddr, options: &TcpListenOptions, uid: u32, gid:
     result
 }
 
-/// Sets an integer socket option with setsockopt(2).
-pub(super) fn set_option(fd: BorrowedFd<'_>, level: i32, option: i32, value: libc::c_int) -> io::Result<()> {
+/// Sets a socket option with setsockopt(2).
+pub(super) fn set_option<T: Copy>(fd: BorrowedFd<'_>, level: i32, option: i32, value: T) -> io::Result<()> {
     let size = size_of_val(&value) as libc::socklen_t;
     // SAFETY: the pointer refers to `value`, which is `size` bytes long.
     check_errno(unsafe { libc::setsockopt(fd.as_raw_fd(), level, option, (&raw const value).cast(), size) })

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use common::daemon::http_check::HttpCheckTarget;
+use sys::listen::TcpListenOptions;
 
 use super::substitute::{MAX_SUBSTITUTED_BYTES, TOO_LARGE};
 use super::{InstanceTemplateVariables, SecretVariables};
@@ -22,6 +23,18 @@ pub struct TcpListenerSpec {
     pub port: u16,
     /// The socket options and the file descriptor number in the process.
     pub socket: TcpPortConfig,
+}
+
+impl TcpListenerSpec {
+    pub fn options(&self) -> TcpListenOptions {
+        TcpListenOptions {
+            reuse_addr: self.socket.reuse_addr,
+            reuse_port: self.socket.reuse_port,
+            non_block: self.socket.set_non_block,
+            dual_stack: !self.socket.ipv6_only,
+            backlog: i32::try_from(self.socket.listen_backlog).unwrap_or(i32::MAX),
+        }
+    }
 }
 
 /// The settings of a container file that can contain template variables, after substitution.

@@ -87,7 +87,7 @@ pub(super) fn check_http_ports(
 ///
 /// Only those volumes are suitable for a file that a health check polls. Other volumes are shared by all
 /// instances, and may be on a disk that hangs and blocks the polling process.
-fn is_in_private_volume(container: &LithosContainerConfig, file: &Path) -> bool {
+pub fn is_in_private_volume(container: &LithosContainerConfig, file: &Path) -> bool {
     let ancestors = container
         .volumes
         .iter()

@@ -31,7 +31,7 @@ use crate::instance::{
 
 pub use addresses::{BridgeAddress, BridgeAddressRegistry};
 pub use dependencies::{check_dependencies, transitive_dependencies};
-pub use health::{declared_readiness_warning, is_lithos_owned_port, readiness_warning};
+pub use health::{declared_readiness_warning, is_in_private_volume, is_lithos_owned_port, readiness_warning};
 pub use ids::{ContainerUidAndGid, check_account, effective_ids, id_maps, to_host_id, to_kernel_id_map};
 pub use image::check_image;
 pub use limits::{DEFAULT_HARD_FILENO_LIMIT, DEFAULT_SOFT_FILENO_LIMIT, effective_limits};

@@ -108,11 +108,22 @@ pub fn bind(
 ) -> io::Result<()> {
     let path = path.as_ref();
     let target = root.open_with(path, OFlag::O_PATH, 0)?;
+    bind_onto(source, target.as_fd(), (root, path), recursive, flags)
+}
+
+/// Like [`bind`], for a `target` that is the open descriptor of `path`.
+fn bind_onto(
+    source: BorrowedFd<'_>,
+    target: BorrowedFd<'_>,
+    (root, path): (&ConfinedRootDir, &Path),
+    recursive: bool,
+    flags: MountFlags,
+) -> io::Result<()> {
     let tree = match syscalls::open_tree(source, recursive) {
         Err(e) if is_syscall_unavailable(&e) => {
             let mode = libc::MS_BIND | if recursive { libc::MS_REC } else { 0 };
             let from = at::proc_fd_path(source);
-            syscalls::mount(Some(&from), &at::proc_fd_path(target.as_fd()), None, mode, None)?;
+            syscalls::mount(Some(&from), &at::proc_fd_path(target), None, mode, None)?;
             return restrict(root, path, recursive, flags);
         }
         tree => tree?,
@@ -124,11 +135,11 @@ pub fn bind(
     };
     match restricted {
         Err(e) if is_syscall_unavailable(&e) => {
-            syscalls::move_mount(tree.as_fd(), target.as_fd())?;
+            syscalls::move_mount(tree.as_fd(), target)?;
             set_flags(tree.as_fd(), recursive, flags)
         }
         Err(e) => Err(e),
-        Ok(()) => syscalls::move_mount(tree.as_fd(), target.as_fd()),
+        Ok(()) => syscalls::move_mount(tree.as_fd(), target),
     }
 }
 
@@ -159,22 +170,7 @@ pub fn bind_device(
     name: &Path,
     target: BorrowedFd<'_>,
 ) -> io::Result<()> {
-    let tree = match syscalls::open_tree(source, false) {
-        Err(e) if is_syscall_unavailable(&e) => {
-            let from = at::proc_fd_path(source);
-            syscalls::mount(Some(&from), &at::proc_fd_path(target), None, libc::MS_BIND, None)?;
-            return restrict(dir, name, false, MountFlags::READ_ONLY);
-        }
-        tree => tree?,
-    };
-    match syscalls::mount_setattr(tree.as_fd(), false, MountFlags::READ_ONLY) {
-        Err(e) if is_syscall_unavailable(&e) => {
-            syscalls::move_mount(tree.as_fd(), target)?;
-            set_flags(tree.as_fd(), false, MountFlags::READ_ONLY)
-        }
-        Err(e) => Err(e),
-        Ok(()) => syscalls::move_mount(tree.as_fd(), target),
-    }
+    bind_onto(source, target, (dir, name), false, MountFlags::READ_ONLY)
 }
 
 /// Recursively bind-mounts the entry `name` of `dir` onto itself and adds `flags`, such as read-only, to the

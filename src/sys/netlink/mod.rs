@@ -22,9 +22,9 @@ mod tests;
 
 use std::fmt;
 use std::io;
-use std::mem;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 
+use crate::listen::set_option;
 use crate::process::check_errno;
 use message::{
     MESSAGE_HEADER_BYTES, NetlinkMessageBuilder, ReceivedNetlinkMessage, attribute, messages, read_string,
@@ -126,12 +126,12 @@ impl NetlinkSocket {
             tv_sec: RECEIVE_TIMEOUT_SECS,
             tv_usec: 0,
         };
-        set_option(&fd, libc::SOL_SOCKET, libc::SO_RCVTIMEO, &timeout)?;
+        set_option(fd.as_fd(), libc::SOL_SOCKET, libc::SO_RCVTIMEO, timeout)?;
         // Enable detailed error messages from the kernel, and stop it from echoing the request in error
         // responses. Failures are ignored, because older kernels work without these options and only report
         // less detail.
-        let _ = set_option(&fd, libc::SOL_NETLINK, libc::NETLINK_EXT_ACK, &1i32);
-        let _ = set_option(&fd, libc::SOL_NETLINK, libc::NETLINK_CAP_ACK, &1i32);
+        let _ = set_option(fd.as_fd(), libc::SOL_NETLINK, libc::NETLINK_EXT_ACK, 1i32);
+        let _ = set_option(fd.as_fd(), libc::SOL_NETLINK, libc::NETLINK_CAP_ACK, 1i32);
         Ok(NetlinkSocket { fd, sequence: 0 })
     }
 
@@ -328,17 +328,4 @@ fn parse_ack(m: &ReceivedNetlinkMessage<'_>) -> Result<(), (io::Error, String)> 
             .map(read_string)
             .unwrap_or_default(),
     ))
-}
-
-fn set_option<T>(fd: &OwnedFd, level: i32, name: i32, value: &T) -> io::Result<()> {
-    // SAFETY: `value` is plain data and is valid for the given size.
-    check_errno(unsafe {
-        libc::setsockopt(
-            fd.as_raw_fd(),
-            level,
-            name,
-            std::ptr::from_ref(value).cast(),
-            mem::size_of::<T>() as libc::socklen_t,
-        )
-    })
 }

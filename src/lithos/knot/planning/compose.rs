@@ -10,7 +10,6 @@ use std::time::Duration;
 use common::container::{BindMountSource, MountOperation, MountPlan, RootfsBaseFilesystem};
 use sys::capability::CapabilitySet;
 use sys::cgroup::{CPU_PERIOD_US, CgroupLimits};
-use sys::listen;
 use sys::mount::MountFlags;
 use sys::netlink::CidrAddress;
 use sys::process::signal_by_name;
@@ -263,7 +262,7 @@ fn environment(s: &ContainerSpecInputs<'_>) -> (Vec<(String, String)>, Vec<Strin
 }
 
 fn sockets(s: &ContainerSpecInputs<'_>, bridged: bool) -> Vec<ListenSocketSpec> {
-    let socket = |TcpListenerSpec { port, socket }: &TcpListenerSpec| {
+    let socket = |listener @ TcpListenerSpec { port, socket }: &TcpListenerSpec| {
         let inside = bridged && !socket.external;
         // A container with an IPv6 address is unreachable on 0.0.0.0, so listen on `::` instead.
         let host = match s.address {
@@ -275,13 +274,7 @@ fn sockets(s: &ContainerSpecInputs<'_>, bridged: bool) -> Vec<ListenSocketSpec> 
         ListenSocketSpec {
             fd: i32::from(socket.fd),
             address: SocketAddr::new(host, *port),
-            options: listen::TcpListenOptions {
-                reuse_addr: socket.reuse_addr,
-                reuse_port: socket.reuse_port,
-                non_block: socket.set_non_block,
-                dual_stack: !socket.ipv6_only,
-                backlog: i32::try_from(socket.listen_backlog).unwrap_or(i32::MAX),
-            },
+            options: listener.options(),
             inside,
         }
     };

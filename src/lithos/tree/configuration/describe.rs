@@ -9,9 +9,7 @@ use common::daemon::page_request::PageUrl;
 use crate::config::processes::StartCheckConfig;
 use crate::config::sandbox::output_log_name;
 use crate::config::{ConfiguredProcess, LithosContainerConfig, SandboxConfig};
-use crate::instance::{
-    self, ContainerInstanceName, SubstitutedContainerConfig, SubstitutedProbe, TcpListenerSpec,
-};
+use crate::instance::{self, ContainerInstanceName, SubstitutedContainerConfig, SubstitutedProbe};
 use crate::policy::{self, BridgeAddress};
 use crate::tree::lifecycle::{
     DesiredContainerInstance, HostListenSocketSpec, OutputLogFile, RestartBackoffPolicy,
@@ -88,14 +86,10 @@ fn has_reliable_readiness_check(container: &LithosContainerConfig) -> bool {
     let Some(ready) = &container.ready else {
         return false;
     };
-    ready.file.as_ref().is_none_or(|file| {
-        let ancestors = container
-            .volumes
-            .iter()
-            .filter(|(point, _)| file.starts_with(point));
-        let nearest = ancestors.max_by_key(|(point, _)| point.components().count());
-        nearest.is_some_and(|(_, volume)| volume.is_temporary_dir())
-    })
+    ready
+        .file
+        .as_ref()
+        .is_none_or(|file| policy::is_in_private_volume(container, file))
 }
 
 /// Returns the listening sockets that must be opened in the host's network namespace.
@@ -115,29 +109,14 @@ fn host_sockets(
         .iter()
         .filter(|listener| !bridged || listener.socket.external);
     host_listeners
-        .map(|listener| socket_spec(listener, uid, gid))
+        .map(|listener| HostListenSocketSpec {
+            address: SocketAddr::new(listener.socket.host, listener.port),
+            fd: i32::from(listener.socket.fd),
+            options: listener.options(),
+            uid,
+            gid,
+        })
         .collect()
-}
-
-fn socket_spec(
-    TcpListenerSpec {
-        port: socket_spec,
-        socket,
-    }: &TcpListenerSpec,
-    uid: u32,
-    gid: u32,
-) -> HostListenSocketSpec {
-    HostListenSocketSpec {
-        address: SocketAddr::new(socket.host, *socket_spec),
-        fd: i32::from(socket.fd),
-        reuse_addr: socket.reuse_addr,
-        reuse_port: socket.reuse_port,
-        non_block: socket.set_non_block,
-        dual_stack: !socket.ipv6_only,
-        backlog: i32::try_from(socket.listen_backlog).unwrap_or(i32::MAX),
-        uid,
-        gid,
-    }
 }
 
 #[cfg(test)]

@@ -238,43 +238,30 @@ impl ConfigFilesReader<'_> {
         if matches!(self.skipped, SkippedSandboxes::AllExcept(only) if only != name) {
             return ConfigReadResult::Broken(format!("sandbox {name} was not read"));
         }
+        match self.read_entries(name, path) {
+            Ok(entries) => ConfigReadResult::Good(entries),
+            Err(reason) => ConfigReadResult::Broken(self.record_problem(format!("sandbox {name}: {reason}"))),
+        }
+    }
+
+    fn read_entries(&mut self, name: &str, path: &Path) -> Result<DaemonConfigReadResults, String> {
         if matches!(self.skipped, SkippedSandboxes::Hung(names) if names.contains(name)) {
-            return ConfigReadResult::Broken(self.record_problem(format!(
-                "sandbox {name}: a configuration file {READ_STALLED_MESSAGE}; check the file systems that hold \
-                 its sandbox file, processes file and images, then reload"
-            )));
+            return Err(format!(
+                "a configuration file {READ_STALLED_MESSAGE}; check the file systems that hold its sandbox file, \
+                 processes file and images, then reload"
+            ));
         }
         (self.on_progress)(name);
-        let (sandbox, fingerprint): (SandboxConfig, u64) = match config::read_with_fingerprint(path) {
-            Err(problems) => {
-                return ConfigReadResult::Broken(self.record_problem(format!("sandbox {name}: {problems}")));
-            }
-            Ok(read) => read,
-        };
+        let (sandbox, fingerprint): (SandboxConfig, u64) =
+            config::read_with_fingerprint(path).map_err(|problems| problems.to_string())?;
         let file = match self.alternates.get(name) {
             Some(file) => file.clone(),
             None => self.master.processes_file(name, &sandbox, self.master_path),
         };
         // The delay is read first. Otherwise a concurrent switch could end it for the outdated processes file.
-        let is_delayed = match self.read_boot_delay(name, &file) {
-            Err(error) => {
-                return ConfigReadResult::Broken(self.record_problem(format!("sandbox {name}: {error}")));
-            }
-            Ok(is_delayed) => is_delayed,
-        };
-        let processes: ProcessesFileConfig = match config::read(&file) {
-            Err(problems) => {
-                return ConfigReadResult::Broken(self.record_problem(format!("sandbox {name}: {problems}")));
-            }
-            Ok(processes) => processes,
-        };
-        let held = match SingletonDaemonStateFiles::new(name, &file, &self.master.runtime_dir).held_entries()
-        {
-            Err(error) => {
-                return ConfigReadResult::Broken(self.record_problem(format!("sandbox {name}: {error}")));
-            }
-            Ok(held) => held,
-        };
+        let is_delayed = self.read_boot_delay(name, &file)?;
+        let processes: ProcessesFileConfig = config::read(&file).map_err(|problems| problems.to_string())?;
+        let held = SingletonDaemonStateFiles::new(name, &file, &self.master.runtime_dir).held_entries()?;
         let supervised = processes
             .iter()
             .filter(|(_, entry)| entry.kind != ConfiguredProcessKind::Command);
@@ -310,7 +297,7 @@ impl ConfigFilesReader<'_> {
             name.to_string(),
             history::format_line(UtcDateTime::now(), &processes),
         ));
-        ConfigReadResult::Good(entries)
+        Ok(entries)
     }
 
     /// Returns whether the sandbox `name` is waiting for the end of its boot delay.

@@ -40,12 +40,12 @@ fn keys(
     instance
         .ports
         .iter()
-        .filter(|port| !port.reuse_port)
+        .filter(|port| !port.options.reuse_port)
         .map(move |port| {
             let key = ListenSocketKey {
                 sandbox: sandbox.to_string(),
                 address: port.address,
-                dual_stack: port.dual_stack,
+                dual_stack: port.options.dual_stack,
             };
             (key, port)
         })
@@ -79,7 +79,7 @@ impl ListenSocketPool {
             };
             if let Some(fd) = self.open.get(&key).filter(|_| !others.clone().any(uses_socket)) {
                 // This call cannot fail on an open socket.
-                let _ = listen::set_non_block(fd.as_fd(), port.non_block);
+                let _ = listen::set_non_block(fd.as_fd(), port.options.non_block);
             }
         }
     }
@@ -87,7 +87,7 @@ impl ListenSocketPool {
     /// Opens the `reuse-port` sockets of `instance`, which are not shared. Returns each socket with its
     /// descriptor number in the container. The error message includes the address.
     pub fn open_private(instance: &DesiredContainerInstance) -> Result<Vec<(OwnedFd, i32)>, String> {
-        let private = instance.ports.iter().filter(|port| port.reuse_port);
+        let private = instance.ports.iter().filter(|port| port.options.reuse_port);
         private.map(|port| Ok((listen(port)?, port.fd))).collect()
     }
 
@@ -143,14 +143,7 @@ impl ListenSocketPool {
 }
 
 fn listen(port: &HostListenSocketSpec) -> Result<OwnedFd, String> {
-    let options = listen::TcpListenOptions {
-        reuse_addr: port.reuse_addr,
-        reuse_port: port.reuse_port,
-        non_block: port.non_block,
-        dual_stack: port.dual_stack,
-        backlog: port.backlog,
-    };
-    listen::tcp_owned(port.address, &options, port.uid, port.gid)
+    listen::tcp_owned(port.address, &port.options, port.uid, port.gid)
         .map_err(|e| format!("cannot listen on {}: {e}", port.address))
 }
 
@@ -184,11 +177,13 @@ mod tests {
             ports: vec![HostListenSocketSpec {
                 address: SocketAddr::from(([127, 0, 0, 1], port)),
                 fd: 5,
-                reuse_addr: true,
-                reuse_port: false,
-                non_block: false,
-                dual_stack: false,
-                backlog: 8,
+                options: listen::TcpListenOptions {
+                    reuse_addr: true,
+                    reuse_port: false,
+                    non_block: false,
+                    dual_stack: false,
+                    backlog: 8,
+                },
                 uid: nix::unistd::getuid().as_raw(),
                 gid: nix::unistd::getgid().as_raw(),
             }],

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use serde_derive::{Deserialize, Serialize};
 use sys::fs::InodeAndBirthTime;
+use sys::listen::TcpListenOptions;
 
 use super::claims::{ClaimedDirsAndAddress, PersistentDirectory};
 use crate::config::sandbox::OutputLogFormat;
@@ -129,17 +130,9 @@ pub struct HostListenSocketSpec {
     pub address: SocketAddr,
     /// The socket's file descriptor number in the container's process.
     pub fd: i32,
-    /// Whether to set `SO_REUSEADDR`.
-    pub reuse_addr: bool,
-    /// Whether each process gets its own socket with `SO_REUSEPORT`.
-    pub reuse_port: bool,
-    /// Whether to set `O_NONBLOCK`.
-    pub non_block: bool,
-    /// Whether an IPv6 socket also accepts IPv4 connections (`IPV6_V6ONLY` is off).
-    #[serde(default)]
-    pub dual_stack: bool,
-    /// The `backlog` argument of listen(2).
-    pub backlog: i32,
+    /// With `reuse_port`, each process gets its own socket.
+    #[serde(flatten)]
+    pub options: TcpListenOptions,
     /// The host UID that owns the socket's inode.
     pub uid: u32,
     /// The host GID that owns the socket's inode.
