@@ -11,7 +11,7 @@ use vagga_base::failure::VaggaError;
 
 use super::setup::registry::RegisteredServiceGroup;
 use super::supervision::control::{
-    self, ServiceGroupControlRequest, ServiceGroupControlResponse, ServiceStatusResponse,
+    self, ServiceGroupControlRequest, ServiceGroupControlResponse, ServiceState, ServiceStatusResponse,
 };
 
 /// Sends `request`, and shows the states of `services` until the response arrives. Fails after `timeout`.
@@ -78,10 +78,12 @@ pub fn status_row(status: &ServiceStatusResponse) -> String {
 }
 
 fn tone(status: &ServiceStatusResponse) -> Tone {
-    match &*status.state {
+    match status.state {
         _ if status.is_down => Tone::Failure,
-        "running" | "ready" | "healthy" | "finished" => Tone::Success,
-        "unhealthy" => Tone::Warning,
+        ServiceState::Running | ServiceState::Ready | ServiceState::Healthy | ServiceState::Finished => {
+            Tone::Success
+        }
+        ServiceState::Unhealthy => Tone::Warning,
         _ => Tone::Quiet,
     }
 }

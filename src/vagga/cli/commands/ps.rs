@@ -14,8 +14,9 @@ use vagga_base::anonymous_volume::base_group_name;
 use vagga_run::running_groups::RunningServiceGroups;
 use vagga_run::setup::registry::RegisteredServiceGroup;
 use vagga_run::setup::service_record::{COMPOSE_GROUP, ServiceRecord};
-use vagga_run::supervision::control::ServiceStatusResponse;
+use vagga_run::supervision::control::{ServiceState, ServiceStatusResponse};
 
+use super::ps_format::ComposeState;
 use super::{
     BuiltinCommand, Handler, ProjectStorage, VaggaError, VaggaGlobalOptions, VaggaProject, names, output,
     ps_format,
@@ -38,10 +39,10 @@ options! {
         /// Print Compose's fields: `json`, or a template such as '{{.Service}} {{.State}}'
         format: Option<String> = option(&["--format"], "FORMAT"),
         /// List only the services that are `created`, `running`, `restarting` or `exited`
-        states: Vec<String> = option(&["--status"], "STATE") => parse_state,
+        states: Vec<ComposeState> = option(&["--status"], "STATE") => ComposeState::parse,
         /// The same as --status
-        filters: Vec<String> = option(&["--filter"], "status=STATE")
-            => |text| parse_state(text.strip_prefix("status=").ok_or("--filter supports only status=STATE")?),
+        filters: Vec<ComposeState> = option(&["--filter"], "status=STATE")
+            => parse_filter,
         _no_trunc: bool = ignored(flag(&["--no-trunc"])),
         names: Vec<String> = NAMES,
     }
@@ -69,7 +70,7 @@ pub(super) struct ProcessRow {
     pub pid: Option<i32>,
     /// Seconds since the Unix epoch.
     since: Option<u64>,
-    pub state: String,
+    pub state: ServiceState,
     pub exit_code: Option<u8>,
     pub restarts: u32,
     pub ports: Vec<PortRow>,
@@ -79,9 +80,9 @@ pub(super) struct ProcessRow {
     pub one_off: bool,
     #[serde(skip)]
     pub is_unselected: bool,
-    /// One of `ps_format::STATES`, or empty if Compose would have no container.
+    /// `None` if Compose would have no container.
     #[serde(skip)]
-    pub compose_state: &'static str,
+    pub compose_state: Option<ComposeState>,
 }
 
 #[derive(serde_derive::Serialize)]
@@ -101,7 +102,7 @@ fn run(project: &VaggaProject, _: &VaggaGlobalOptions, options: Options) -> Resu
     let states = [options.states, options.filters].concat();
     let includes_stopped = options.all || !states.is_empty();
     let (mut rows, first_failure) = list(project, &options.names, includes_stopped)?;
-    rows.retain(|row| states.is_empty() || states.iter().any(|state| state == row.compose_state));
+    rows.retain(|row| states.is_empty() || row.compose_state.is_some_and(|state| states.contains(&state)));
     let mut notes = String::new();
     let text = if options.json {
         format!("{:#}\n", serde_json::json!(rows))
@@ -116,7 +117,10 @@ fn run(project: &VaggaProject, _: &VaggaGlobalOptions, options: Options) -> Resu
             .collect()
     } else if let Some(format) = options.format.as_deref().filter(|format| *format != "table") {
         rows.retain(|row| {
-            ["running", "restarting"].contains(&row.compose_state) || includes_stopped && !row.is_unselected
+            matches!(
+                row.compose_state,
+                Some(ComposeState::Running | ComposeState::Restarting)
+            ) || includes_stopped && !row.is_unselected
         });
         ps_format::render(project, &rows, format).map_err(|text| COMMAND.usage_failure(&text))?
     } else if rows.is_empty() && options.names.is_empty() && states.is_empty() {
@@ -147,13 +151,11 @@ fn run(project: &VaggaProject, _: &VaggaGlobalOptions, options: Options) -> Resu
     first_failure.map_or(Ok(status), Err)
 }
 
-fn parse_state(state: &str) -> Result<String, String> {
-    if !ps_format::STATES.contains(&state) {
-        return Err(format!(
-            "unknown state {state:?}; use created, running, restarting or exited"
-        ));
-    }
-    Ok(state.into())
+fn parse_filter(text: &str) -> Result<ComposeState, String> {
+    ComposeState::parse(
+        text.strip_prefix("status=")
+            .ok_or("--filter supports only status=STATE")?,
+    )
 }
 
 /// Returns the rows that `names` selects, and the error of the first unreachable service group.
@@ -175,7 +177,7 @@ pub(super) fn list(
                 rows.push(ProcessRow {
                     command: group.name().into(),
                     pid: group.record.process.try_into().ok(),
-                    state: "unreachable".into(),
+                    state: ServiceState::Described("unreachable".into()),
                     ..ProcessRow::default()
                 });
                 first_failure.get_or_insert(failure);
@@ -254,8 +256,8 @@ impl ProcessRow {
             },
             one_off: state.one_off_of.is_some(),
             service: state.one_off_of.or(Some(record.service.clone())),
-            state: state.last_state.unwrap_or("stopped".into()),
-            compose_state: "exited",
+            state: ServiceState::Described(state.last_state.unwrap_or("stopped".into())),
+            compose_state: Some(ComposeState::Exited),
             exit_code: state.exit_code,
             ..ProcessRow::default()
         }
@@ -289,11 +291,11 @@ impl ProcessRow {
         ProcessRow {
             command: group.name().into(),
             compose_state: match child.pid {
-                Some(_) => "running",
-                None if child.is_unselected => "",
-                None if child.is_active && child.is_down => "restarting",
-                None if child.exit_code.is_some() => "exited",
-                None => "created",
+                Some(_) => Some(ComposeState::Running),
+                None if child.is_unselected => None,
+                None if child.is_active && child.is_down => Some(ComposeState::Restarting),
+                None if child.exit_code.is_some() => Some(ComposeState::Exited),
+                None => Some(ComposeState::Created),
             },
             one_off: group.record.one_off_of.is_some(),
             service: (!group.record.single)
@@ -337,7 +339,7 @@ impl ProcessRow {
                 clock::time_of_day(UNIX_EPOCH + Duration::from_secs(seconds))
             }),
             match self.restarts {
-                0 => self.state,
+                0 => self.state.to_string(),
                 n => format!("{}, restarts {n}", self.state),
             },
             ports,

@@ -1,21 +1,33 @@
 //! The options `--format` and `--status` of `vagga ps`, with the fields and states of Docker Compose.
 
+use serde_derive::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use vagga_project::config::VaggaProject;
+use vagga_run::supervision::control::ServiceState;
 
 use super::ps::ProcessRow;
 
 const MAX_COLUMNS: usize = 16;
-/// vagga's services never have the last three.
-pub const STATES: [&str; 7] = [
-    "created",
-    "running",
-    "restarting",
-    "exited",
-    "paused",
-    "removing",
-    "dead",
-];
+
+/// The state of a container in Compose. vagga's services never have the last three.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum ComposeState {
+    Created,
+    Running,
+    Restarting,
+    Exited,
+    Paused,
+    Removing,
+    Dead,
+}
+
+impl ComposeState {
+    pub fn parse(text: &str) -> Result<ComposeState, String> {
+        serde_json::from_value(text.into())
+            .map_err(|_| format!("unknown state {text:?}; use created, running, restarting or exited"))
+    }
+}
 
 /// Returns a line for each row. If `format` starts with `table`, the lines are aligned and get a header.
 pub fn render(project: &VaggaProject, rows: &[ProcessRow], format: &str) -> Result<String, String> {
@@ -77,7 +89,11 @@ fn expand(template: &str, fields: &Map<String, Value>) -> Result<String, String>
 fn fields(project: &VaggaProject, row: &ProcessRow) -> Map<String, Value> {
     let service = row.service.as_ref().unwrap_or(&row.command);
     let name = if row.one_off { &row.command } else { service };
-    let has_health = row.pid.is_some() && ["starting", "healthy", "unhealthy"].contains(&row.state.as_str());
+    let has_health = row.pid.is_some()
+        && matches!(
+            row.state,
+            ServiceState::Starting | ServiceState::Healthy | ServiceState::Unhealthy
+        );
     let publishers = row.ports.iter().filter_map(|port| {
         let address: std::net::SocketAddr = port.address.parse().ok()?;
         Some(json!({
@@ -93,9 +109,9 @@ fn fields(project: &VaggaProject, row: &ProcessRow) -> Map<String, Value> {
         ("Project", json!(project.compose.name)),
         ("Service", json!(service)),
         ("Image", json!(super::config::image_name(project, service))),
-        ("State", json!(row.compose_state)),
+        ("State", row.compose_state.map_or(json!(""), |state| json!(state))),
         ("Status", json!(row.state)),
-        ("Health", json!(if has_health { row.state.as_str() } else { "" })),
+        ("Health", if has_health { json!(row.state) } else { json!("") }),
         ("ExitCode", json!(row.exit_code.unwrap_or(0))),
         ("Ports", json!(row.describe_ports())),
         ("Publishers", Value::Array(publishers.collect())),

@@ -116,8 +116,8 @@ fn restart(
         let states = response.map(|response| response.children).unwrap_or_default();
         let reason = match states.iter().find(|state| state.name == child) {
             Some(state) if !state.is_down => continue,
-            Some(state) => &state.state,
-            None => "its service group has exited",
+            Some(state) => state.state.to_string(),
+            None => "its service group has exited".into(),
         };
         return Err(VaggaError::new(format!(
             "service {child:?} did not restart: {reason}; check its output with `vagga logs` or \

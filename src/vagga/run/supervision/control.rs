@@ -14,6 +14,7 @@ use serde_derive::{Deserialize, Serialize};
 use sys::fd_passing::FdPassingSocket;
 use sys::time::UnixTime;
 
+pub use super::group::ServiceState;
 use super::group::{ServiceControlRequest, ServiceGroupStateMachine, ServiceStartProgress};
 use super::log::{ServiceGroupLog, ServiceLogLine, ServiceLogQuery};
 
@@ -74,8 +75,7 @@ pub struct ServiceGroupControlResponse {
 #[serde(default)]
 pub struct ServiceStatusResponse {
     pub name: String,
-    /// Human-readable description of the service's state.
-    pub state: String,
+    pub state: ServiceState,
     /// PID of the container's init process, if the service is running.
     pub pid: Option<i32>,
     /// Whether the service's last process failed or was stopped.

@@ -771,7 +771,7 @@ fn record_exit(
             .nth(index)
             .filter(|_| group.has_exited(index));
         record.update(|state| {
-            state.last_state = last_state.map(|status| status.state);
+            state.last_state = last_state.map(|status| status.state.to_string());
             state.exit_code = Some(status.exit_code());
         });
     }

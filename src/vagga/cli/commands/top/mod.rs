@@ -79,7 +79,7 @@ fn measure(project: &VaggaProject, names: &[String]) -> Result<ApplicationActivi
                 Some(service) => service,
                 None => row.command,
             },
-            status: row.state,
+            status: row.state.to_string(),
             restarts: Some(row.restarts),
             ..InstanceActivity::default()
         };

@@ -33,7 +33,7 @@ use member::ServiceGroupMember;
 pub use member::ServiceSupervisionRules;
 pub use request::ServiceControlRequest;
 use shutdown::ShutdownEscalationTimer;
-pub use status::ServiceStatusSnapshot;
+pub use status::{ServiceState, ServiceStatusSnapshot};
 
 /// Selects whether vagga supervises a single command or a service group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,16 +1,44 @@
-//! Read-only, human-readable status of the services in a service group.
+//! Read-only status of the services in a service group.
 
+use std::fmt;
 use std::time::Instant;
+
+use serde_derive::{Deserialize, Serialize};
 
 use super::ServiceGroupStateMachine;
 use super::member::{ServiceGroupMember, ServiceHealthcheckState, ServiceLifecyclePhase};
+
+/// The state of a service. It is serialized as the text that users see, which groups of other releases also send.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum ServiceState {
+    #[default]
+    Waiting,
+    Starting,
+    #[serde(rename = "not ready")]
+    NotReady,
+    Running,
+    Ready,
+    Healthy,
+    Unhealthy,
+    Stopping,
+    Finished,
+    /// A state with details, such as the awaited dependencies or the cause of an exit. No decision depends on the text.
+    #[serde(untagged)]
+    Described(String),
+}
+
+impl fmt::Display for ServiceState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        serde::Serialize::serialize(self, f)
+    }
+}
 
 /// A snapshot of one service's status, for display.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ServiceStatusSnapshot<'a> {
     pub name: &'a str,
-    /// Human-readable description of the service's state.
-    pub state: String,
+    pub state: ServiceState,
     /// Start time of the running process.
     pub since: Option<Instant>,
     /// PID of the container's init process, if the service is running.
@@ -33,7 +61,7 @@ impl ServiceGroupStateMachine {
         members
             .map(|(index, member)| ServiceStatusSnapshot {
                 name: &member.name,
-                state: self.describe_state(index, member),
+                state: self.state_of(index, member),
                 since: running_since(member),
                 is_down: matches!(
                     member.state,
@@ -45,37 +73,43 @@ impl ServiceGroupStateMachine {
             .collect()
     }
 
-    fn describe_state(&self, index: usize, member: &ServiceGroupMember) -> String {
+    fn state_of(&self, index: usize, member: &ServiceGroupMember) -> ServiceState {
         let last_exit = || member.last_exit.as_deref();
         match member.state {
             ServiceLifecyclePhase::Waiting => match self.pending_dependencies(index) {
-                Some(names) => format!("waiting for {names}"),
-                None => "waiting".into(),
+                Some(names) => ServiceState::Described(format!("waiting for {names}")),
+                None => ServiceState::Waiting,
             },
-            ServiceLifecyclePhase::Starting => "starting".into(),
-            ServiceLifecyclePhase::Running { .. } if self.is_stopping() => "stopping".into(),
-            ServiceLifecyclePhase::Running { .. } if !member.has_executed => "starting".into(),
+            ServiceLifecyclePhase::Starting => ServiceState::Starting,
+            ServiceLifecyclePhase::Running { .. } if self.is_stopping() => ServiceState::Stopping,
+            ServiceLifecyclePhase::Running { .. } if !member.has_executed => ServiceState::Starting,
             ServiceLifecyclePhase::Running { .. } if member.health.is_some() => match member.health {
-                Some(ServiceHealthcheckState::Healthy) => "healthy".into(),
-                Some(ServiceHealthcheckState::Unhealthy) => "unhealthy".into(),
-                _ => "starting".into(),
+                Some(ServiceHealthcheckState::Healthy) => ServiceState::Healthy,
+                Some(ServiceHealthcheckState::Unhealthy) => ServiceState::Unhealthy,
+                _ => ServiceState::Starting,
             },
-            ServiceLifecyclePhase::Running { ready: false, .. } if !member.rules.job => "not ready".into(),
-            ServiceLifecyclePhase::Running { .. } if member.rules.readiness_timeout.is_some() => {
-                "ready".into()
+            ServiceLifecyclePhase::Running { ready: false, .. } if !member.rules.job => {
+                ServiceState::NotReady
             }
-            ServiceLifecyclePhase::Running { .. } => "running".into(),
+            ServiceLifecyclePhase::Running { .. } if member.rules.readiness_timeout.is_some() => {
+                ServiceState::Ready
+            }
+            ServiceLifecyclePhase::Running { .. } => ServiceState::Running,
             ServiceLifecyclePhase::Terminating
                 if member.pending_request.is_some() || self.stopping_since.is_some() =>
             {
-                "stopping".into()
+                ServiceState::Stopping
             }
-            ServiceLifecyclePhase::Terminating => "readiness timeout, stopping".into(),
+            ServiceLifecyclePhase::Terminating => {
+                ServiceState::Described("readiness timeout, stopping".into())
+            }
             ServiceLifecyclePhase::Backoff { .. } => {
-                format!("{}, restarting", last_exit().unwrap_or("exited"))
+                ServiceState::Described(format!("{}, restarting", last_exit().unwrap_or("exited")))
             }
-            ServiceLifecyclePhase::Exited { success: true } => "finished".into(),
-            ServiceLifecyclePhase::Exited { success: false } => last_exit().unwrap_or("not started").into(),
+            ServiceLifecyclePhase::Exited { success: true } => ServiceState::Finished,
+            ServiceLifecyclePhase::Exited { success: false } => {
+                ServiceState::Described(last_exit().unwrap_or("not started").into())
+            }
         }
     }
 }
@@ -84,5 +118,26 @@ fn running_since(member: &ServiceGroupMember) -> Option<Instant> {
     match member.state {
         ServiceLifecyclePhase::Running { since, .. } => Some(since),
         _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_state_is_sent_and_displayed_as_its_text() {
+        for (state, text) in [
+            (ServiceState::Healthy, "healthy"),
+            (ServiceState::NotReady, "not ready"),
+            (ServiceState::Described("waiting for db".into()), "waiting for db"),
+        ] {
+            assert_eq!(state.to_string(), text);
+            assert_eq!(serde_json::json!(state), text);
+            assert_eq!(
+                serde_json::from_value::<ServiceState>(text.into()).unwrap(),
+                state
+            );
+        }
     }
 }

@@ -22,7 +22,7 @@ pub fn lines(
         let details: Vec<String> = since.into_iter().chain(restarts).collect();
         [
             format!(" {}", sanitize(c.name)),
-            sanitize(&c.state),
+            sanitize(&c.state.to_string()),
             details.join("  "),
         ]
     };
@@ -51,7 +51,7 @@ mod tests {
     ) -> ServiceStatusSnapshot<'a> {
         ServiceStatusSnapshot {
             name,
-            state: state.into(),
+            state: crate::supervision::group::ServiceState::Described(state.into()),
             since,
             pid: None,
             is_down: false,
