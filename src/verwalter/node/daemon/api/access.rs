@@ -49,65 +49,6 @@ pub const SENSITIVE_ERRORS: [FailingDaemonComponent; 4] = [
 /// The text that replaces a sensitive error message for clients with only the read token.
 const REDACTED_MESSAGE: &str = "the details require the cluster key (for a browser, run `verwalter login`)";
 
-/// Returns whether the route's response can contain secrets and has no redacted form.
-pub fn has_secrets(route: VerwalterEndpoint) -> bool {
-    // This `match` has no wildcard arm, so that the author of a new route must decide whether its response
-    // can contain secrets.
-    match route {
-        VerwalterEndpoint::ApplicationBackups
-        | VerwalterEndpoint::ApplicationFailure
-        | VerwalterEndpoint::ApplicationLog
-        | VerwalterEndpoint::ApplicationPages
-        | VerwalterEndpoint::ApplicationReleases
-        | VerwalterEndpoint::ApplicationVariables
-        | VerwalterEndpoint::Audit
-        | VerwalterEndpoint::Backup
-        | VerwalterEndpoint::ContainerLog
-        | VerwalterEndpoint::Events
-        | VerwalterEndpoint::ExternalLog
-        | VerwalterEndpoint::Files
-        | VerwalterEndpoint::SchedulerInput
-        | VerwalterEndpoint::Log
-        | VerwalterEndpoint::PendingActions
-        | VerwalterEndpoint::SchedulerOutput
-        | VerwalterEndpoint::RoleLog
-        | VerwalterEndpoint::Roles => true,
-        // These routes use POST, and every POST request already requires the cluster key.
-        VerwalterEndpoint::Action
-        | VerwalterEndpoint::ApplicationRestart
-        | VerwalterEndpoint::ApplicationRollback
-        | VerwalterEndpoint::ForceRenderAll
-        | VerwalterEndpoint::PortCheck
-        | VerwalterEndpoint::Query
-        | VerwalterEndpoint::Render
-        | VerwalterEndpoint::Restore
-        | VerwalterEndpoint::Rollback
-        | VerwalterEndpoint::TryAction
-        | VerwalterEndpoint::WaitAction => true,
-        // The handlers of these routes remove the secrets themselves if the client lacks the cluster key.
-        VerwalterEndpoint::Graphql
-        | VerwalterEndpoint::Peer
-        | VerwalterEndpoint::Schedule
-        | VerwalterEndpoint::Status => false,
-        VerwalterEndpoint::Api
-        | VerwalterEndpoint::Applications
-        | VerwalterEndpoint::ApplicationWaits
-        | VerwalterEndpoint::Backups
-        | VerwalterEndpoint::Chart
-        | VerwalterEndpoint::Election
-        | VerwalterEndpoint::Images
-        | VerwalterEndpoint::Instances
-        | VerwalterEndpoint::IsPending
-        | VerwalterEndpoint::LeaderRedirect
-        | VerwalterEndpoint::Login
-        | VerwalterEndpoint::Logout
-        | VerwalterEndpoint::WasmModule
-        | VerwalterEndpoint::Page
-        | VerwalterEndpoint::Members
-        | VerwalterEndpoint::Peers => false,
-    }
-}
-
 /// Checks that the client may use `route`. Must be called for every request.
 ///
 /// The error is a 401 response that explains how to authenticate.
@@ -119,7 +60,7 @@ pub fn authorize(
 ) -> Result<(), HttpResponse> {
     match request.method.is_safe() {
         false => auth::authenticate_write(daemon.options.keys.all(), &mut daemon.challenges, request, now),
-        true if has_secrets(route) => check_secret_access(daemon, request, now),
+        true if matches!(route, VerwalterEndpoint::Secret(_)) => check_secret_access(daemon, request, now),
         true => Ok(()),
     }
 }

@@ -21,7 +21,7 @@ use super::access;
 use super::audit_actions::{describe_action, describe_log_read, describe_silence};
 use super::forward::{self, ForwardingTarget};
 use super::logouts::LOGOUT_PATH;
-use super::routes::endpoint_at;
+use super::routes::{VerwalterEndpoint, endpoint_at};
 use crate::daemon::VerwalterDaemon;
 
 /// A live log is polled every second, which would soon displace all other audit records.
@@ -108,7 +108,7 @@ fn requests_secrets(request: &HttpRequest) -> bool {
         Some(target) => target.path,
         None => &request.path,
     };
-    endpoint_at(request, path).is_some_and(access::has_secrets)
+    matches!(endpoint_at(request, path), Some(VerwalterEndpoint::Secret(_)))
 }
 
 fn current_signer(

@@ -7,12 +7,13 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use cluster::http::{HttpConnectionId, HttpMethod, HttpRequest, HttpResponse, OutgoingHttpRequest};
-use cluster::{ClockReading, ClusterSecretKey, api_client, auth};
+use cluster::http::{HttpMethod, HttpRequest, HttpResponse, OutgoingHttpRequest};
+use cluster::{ClusterSecretKey, api_client, auth};
 use serde_json::Value;
 use sys::time::UnixTime;
 use verwalter_model::ssh::login::{USER_HEADER, user_name};
 
+use super::handlers::{ApiCall, ApiResult};
 use crate::daemon::VerwalterDaemon;
 use crate::daemon::deployment::distribution_supervisor::listen_address;
 use crate::daemon::health::history::ClusterEventRecorder;
@@ -55,28 +56,20 @@ impl PendingReleaseEvent {
     }
 }
 
-/// Responds to `client` with the distribution process's response for `path`.
-pub fn relay_read(
-    daemon: &mut VerwalterDaemon,
-    path: &str,
-    client: HttpConnectionId,
-) -> Result<(), HttpResponse> {
-    let (address, key) = address_and_key(daemon)?;
-    let call = OutgoingHttpRequest::new(HttpMethod::Get, address, path).timeout(REQUEST_TIMEOUT);
-    let call = api_client::sign_get(call, Some(key), path);
-    daemon.relay(call, client)
+/// Responds with the distribution process's response for `/v1/ROUTE/APPLICATION`, followed by `suffix`.
+pub fn relay_read(call: ApiCall<'_>, route: &str, suffix: &str) -> ApiResult {
+    let path = format!("/v1/{route}/{}{suffix}", call.application()?);
+    let (address, key) = address_and_key(call.daemon)?;
+    let request = OutgoingHttpRequest::new(HttpMethod::Get, address, &path).timeout(REQUEST_TIMEOUT);
+    let request = api_client::sign_get(request, Some(key), &path);
+    call.daemon.relay(request, call.client).map(|()| None)
 }
 
-/// Builds the request for `action`, which is `rollback` or `restart`.
-pub fn redeploy_request(
-    daemon: &VerwalterDaemon,
-    application: &str,
-    action: &str,
-    request: &HttpRequest,
-    now: ClockReading,
-) -> Result<(OutgoingHttpRequest, PendingReleaseEvent), HttpResponse> {
+/// Passes on `action`, which is `rollback` or `restart`.
+pub fn redeploy(call: ApiCall<'_>, action: &str) -> ApiResult {
+    let (application, request, now) = (call.application()?, call.request, call.now);
     let event = PendingReleaseEvent::new(application, action, request, now.wall)?;
-    let (address, key) = address_and_key(daemon)?;
+    let (address, key) = address_and_key(call.daemon)?;
     let path = format!("/v1/{action}/{application}");
     let parts = auth::SignedRequestParts {
         method: "POST",
@@ -84,12 +77,14 @@ pub fn redeploy_request(
         body: &request.body,
     };
     let signature = auth::sign_request(key, parts, &(now.wall + REQUEST_TIMEOUT).as_secs().to_string());
-    let call = OutgoingHttpRequest::new(HttpMethod::Post, address, &path)
+    let signed = OutgoingHttpRequest::new(HttpMethod::Post, address, &path)
         .timeout(REQUEST_TIMEOUT)
         .header("Authorization", &signature)
         .header(USER_HEADER, user_name(request))
         .body("application/json", &*request.body);
-    Ok((call, event))
+    call.daemon
+        .forward(signed, call.client, Some(event))
+        .map(|()| None)
 }
 
 fn address_and_key(daemon: &VerwalterDaemon) -> Result<(SocketAddr, &ClusterSecretKey), HttpResponse> {

@@ -1,108 +1,25 @@
 //! The route table of verwalter's HTTP API and web UI.
 
-use cluster::http::{HttpRequest, HttpRoute, HttpRouteTable, headers};
+use cluster::http::{HttpRequest, HttpResponse, HttpRoute, HttpRouteTable, headers};
+use verwalter_model::audit;
 
-/// The handler that serves an HTTP route of the verwalter daemon.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+use self::VerwalterEndpoint::{Graphql, Logout, Page, Public, Secret};
+use super::handlers::{self, ApiCall, ApiResult, internal_error, json, latest_schedule, serve_log};
+use super::{application_logs, application_variables, applications, files, logins, releases, status};
+use crate::deployment_logs::reader::RequestedLogStream;
+use crate::schedule_store::backup;
+
+/// The handler of a route, and the credential that it needs.
+#[derive(Clone, Copy)]
 pub enum VerwalterEndpoint {
     /// A page of the web UI, or one of its assets.
     Page,
-    /// `/v1/status`
-    Status,
-    /// `/v1/login`
-    Login,
-    /// `/v1/logout`
     Logout,
-    /// `/v1/peers`
-    Peers,
-    /// `/v1/members`
-    Members,
-    /// `/v1/peer/HOSTNAME/status`
-    Peer,
-    /// `/v1/instances`
-    Instances,
-    /// `/v1/applications`
-    Applications,
-    /// `/v1/applications/APPLICATION/releases`
-    ApplicationReleases,
-    /// `/v1/applications/APPLICATION/waits`
-    ApplicationWaits,
-    /// `/v1/applications/APPLICATION/pages`
-    ApplicationPages,
-    /// `/v1/applications/APPLICATION/backups`
-    ApplicationBackups,
-    /// `/v1/applications/APPLICATION/variables`
-    ApplicationVariables,
-    /// `/v1/applications/APPLICATION/log`
-    ApplicationLog,
-    /// `/v1/applications/APPLICATION/failure`
-    ApplicationFailure,
-    /// `/v1/applications/APPLICATION/rollback`
-    ApplicationRollback,
-    /// `/v1/applications/APPLICATION/restart`
-    ApplicationRestart,
-    /// `/v1/election`
-    Election,
-    /// `/v1/schedule`
-    Schedule,
-    /// `/v1/scheduler_input`
-    SchedulerInput,
-    /// `/v1/scheduler_debug_info`
-    SchedulerOutput,
-    /// `/v1/pending_actions`
-    PendingActions,
-    /// `/v1/action`
-    Action,
-    /// `/v1/wait_action`
-    WaitAction,
-    /// `/v1/try_action`
-    TryAction,
-    /// `/v1/action_is_pending/ID`
-    IsPending,
-    /// `/v1/force_render_all`
-    ForceRenderAll,
-    /// `/v1/render/ROLE`
-    Render,
-    /// `/v1/restore/ROLE`
-    Restore,
-    /// `/v1/roles_data`
-    Roles,
-    /// `/v1/role_metrics/ROLE`
-    Chart,
-    /// `/v1/query/PATH`
-    Query,
-    /// `/v1/wasm/FILE`
-    WasmModule,
-    /// `/v1/log/STREAM/FILE`
-    Log,
-    /// `/v1/log/role/ROLE/FILE`
-    RoleLog,
-    /// `/v1/log/containers/ROLE`
-    ContainerLog,
-    /// `/v1/log/external/NAME/PATH`
-    ExternalLog,
-    /// `/v1/images`
-    Images,
-    /// `/v1/events`
-    Events,
-    /// `/v1/audit`
-    Audit,
-    /// `/v1/files`
-    Files,
-    /// `/v1/backups`
-    Backups,
-    /// `/v1/backup/NAME`
-    Backup,
-    /// `/v1/rollback/NAME`
-    Rollback,
-    /// `/v1/leader-redirect-by-node-name`
-    LeaderRedirect,
-    /// `/v1/port_check`
-    PortCheck,
-    /// `/v1/graphql`
     Graphql,
-    /// `/v1/api`
-    Api,
+    /// The read token is enough. The response has no secrets, or the handler removes them for such a client.
+    Public(fn(ApiCall<'_>) -> ApiResult),
+    /// The route needs the cluster key, because it uses POST or because its response can contain secrets.
+    Secret(fn(ApiCall<'_>) -> ApiResult),
 }
 
 /// Returns the endpoint that would serve `request` if it had this `path`.
@@ -123,118 +40,113 @@ pub const ROUTES: HttpRouteTable<VerwalterEndpoint> = HttpRouteTable(&[
         "/",
         "Problems, applications and the roles of a custom scheduler.",
         "page",
-        VerwalterEndpoint::Page,
+        Page,
     ),
     HttpRoute::get(
         "/servers",
         "Status and resource usage of each node.",
         "page",
-        VerwalterEndpoint::Page,
+        Page,
     ),
     HttpRoute::get(
         "/logs",
         "The roles that this node has applied, with live logs.",
         "page",
-        VerwalterEndpoint::Page,
+        Page,
     ),
-    HttpRoute::get(
-        "/events",
-        "Event history of the cluster.",
-        "page",
-        VerwalterEndpoint::Page,
-    ),
+    HttpRoute::get("/events", "Event history of the cluster.", "page", Page),
     HttpRoute::get(
         "/role/{role*}",
         "Versions, instances, logs and actions of a role.",
         "page",
-        VerwalterEndpoint::Page,
+        Page,
     ),
     HttpRoute::get(
         "/application/{application}",
         "Overview, logs, releases, backups and settings of an application.",
         "page",
-        VerwalterEndpoint::Page,
+        Page,
     ),
-    HttpRoute::get("/api", "List of HTTP routes.", "page", VerwalterEndpoint::Page),
+    HttpRoute::get("/api", "List of HTTP routes.", "page", Page),
     HttpRoute::get(
         "/v1/status.*",
         "Status of this node: leader, schedule, roles and errors.",
         "JSON",
-        VerwalterEndpoint::Status,
+        Public(handlers::status),
     ),
     HttpRoute::get(
         "/v1/login",
         "The name of the client's key, and whether the client may read logs and request actions.",
         "`{\"user\": \"bob\", \"may_operate\": false}`",
-        VerwalterEndpoint::Login,
+        Public(|call| Ok(Some(logins::describe(call.daemon, call.request, call.now)))),
     ),
     HttpRoute::post(
         "/v1/logout",
         "Ends the client's login on all reachable nodes.",
         "",
         "`\"ok\"`",
-        VerwalterEndpoint::Logout,
+        Logout,
     ),
     HttpRoute::get(
         "/v1/peers.*",
         "The other nodes. The leader also reports which are up.",
         "JSON",
-        VerwalterEndpoint::Peers,
+        Public(|call| call.formatted(status::peers(call.daemon, call.now))),
     ),
     HttpRoute::get(
         "/v1/members",
         "The signed member list of an encrypted cluster.",
         "JSON",
-        VerwalterEndpoint::Members,
+        Public(handlers::members),
     ),
     HttpRoute::get(
         "/v1/peer/{hostname}/status",
         "Status of another node.",
         "JSON, like `/v1/status`",
-        VerwalterEndpoint::Peer,
+        Public(handlers::peer_status),
     ),
     HttpRoute::get(
         "/v1/instances",
         "Health of each role's instances on this node. The leader also reports problems on all nodes.",
         "JSON",
-        VerwalterEndpoint::Instances,
+        Public(handlers::instances),
     ),
     HttpRoute::get(
         "/v1/applications",
         "Services, rollout and jobs of each application. `?name=APPLICATION` selects one and adds its \
          instances. Only the leader has the instances of all nodes.",
         "JSON",
-        VerwalterEndpoint::Applications,
+        Public(handlers::applications),
     ),
     HttpRoute::get(
         "/v1/applications/{application}/releases",
         "Releases of an application, newest first, with commit, author and result.",
         "`{\"releases\": […], \"rollback_target\": \"v6\"}`",
-        VerwalterEndpoint::ApplicationReleases,
+        Secret(|call| releases::relay_read(call, "releases", "")),
     ),
     HttpRoute::get(
         "/v1/applications/{application}/waits",
         "What the instances of an application on this node are waiting for.",
         "`{\"web.0\": [\"has waited 41s for db:5432\"]}`",
-        VerwalterEndpoint::ApplicationWaits,
+        Public(|call| releases::relay_read(call, "waits", "")),
     ),
     HttpRoute::get(
         "/v1/applications/{application}/pages",
         "The failing, slowest and busiest pages on this node. `?since=SECONDS` is a Unix time.",
         "`{\"since\": …, \"pages\": {\"GET /orders/:id\": {\"requests\": 9, \"errors\": 1, \"slow\": 0, …}}}`",
-        VerwalterEndpoint::ApplicationPages,
+        Secret(handlers::pages),
     ),
     HttpRoute::get(
         "/v1/applications/{application}/backups",
         "Stored backups of an application's volumes, newest first. Only the data node has them.",
         "`{\"backups\": […]}`",
-        VerwalterEndpoint::ApplicationBackups,
+        Secret(|call| json(applications::backups(call.application()?))),
     ),
     HttpRoute::get(
         "/v1/applications/{application}/variables",
         "Names of the variables and secret files of an application's current release, without values.",
         "`{\"version\": \"v7\", \"variables\": [{\"name\": \"KEY\", \"kind\": \"secret\", \"processes\": […]}]}`",
-        VerwalterEndpoint::ApplicationVariables,
+        Secret(|call| application_variables::list(call.daemon, call.application()?).map(Some)),
     ),
     HttpRoute::get(
         "/v1/applications/{application}/log",
@@ -242,13 +154,13 @@ pub const ROUTES: HttpRouteTable<VerwalterEndpoint> = HttpRouteTable(&[
          response, `?before=OLDER` returns earlier lines, and `?process=NAME` selects a service or job. \
          `?process=@requests&status=5xx` selects the requests with server errors.",
         "`{\"lines\": […], \"cursor\": \"…\", \"older\": \"…\", \"has_more\": false}`",
-        VerwalterEndpoint::ApplicationLog,
+        Secret(|call| application_logs::read(call.application()?, call.request).map(Some)),
     ),
     HttpRoute::get(
         "/v1/applications/{application}/failure",
         "Last output of a failing instance of an application on this node.",
         "JSON: a list of lines",
-        VerwalterEndpoint::ApplicationFailure,
+        Secret(|call| Ok(Some(application_logs::failure(call.daemon, call.application()?)))),
     ),
     HttpRoute::post(
         "/v1/applications/{application}/rollback",
@@ -256,7 +168,7 @@ pub const ROUTES: HttpRouteTable<VerwalterEndpoint> = HttpRouteTable(&[
          release.",
         "`{\"newest\": \"v7\", \"version\": \"v6\"}`",
         "`{\"version\": NEW_RELEASE}`",
-        VerwalterEndpoint::ApplicationRollback,
+        Secret(|call| releases::redeploy(call, "rollback")),
     ),
     HttpRoute::post(
         "/v1/applications/{application}/restart",
@@ -264,135 +176,135 @@ pub const ROUTES: HttpRouteTable<VerwalterEndpoint> = HttpRouteTable(&[
          release.",
         "`{\"newest\": \"v7\", \"service\": \"web\"}`",
         "`{\"version\": NEW_RELEASE}`",
-        VerwalterEndpoint::ApplicationRestart,
+        Secret(|call| releases::redeploy(call, "restart")),
     ),
     HttpRoute::get(
         "/v1/election.*",
         "Election state.",
         "JSON",
-        VerwalterEndpoint::Election,
+        Public(|call| call.formatted(status::election(&call.daemon.network.status(), call.now))),
     ),
     HttpRoute::get(
         "/v1/schedule.*",
         "The latest schedule on this node, from any leader.",
         "JSON",
-        VerwalterEndpoint::Schedule,
+        Public(handlers::schedule),
     ),
     HttpRoute::get(
         "/v1/scheduler_input.*",
         "Input of the latest scheduler run. Leader only.",
         "JSON",
-        VerwalterEndpoint::SchedulerInput,
+        Secret(handlers::scheduler_input),
     ),
     HttpRoute::get(
         "/v1/scheduler_debug_info",
         "Output of the latest scheduler run. Leader only.",
         "text",
-        VerwalterEndpoint::SchedulerOutput,
+        Secret(|call| Ok(Some(HttpResponse::text(200, call.daemon.scheduling.log())))),
     ),
     HttpRoute::get(
         "/v1/pending_actions.*",
         "Pending actions, by ID.",
         "JSON",
-        VerwalterEndpoint::PendingActions,
+        Secret(handlers::pending_actions),
     ),
     HttpRoute::post(
         "/v1/action",
         "Submits an action to the scheduler. Leader only.",
         "any JSON",
         "`{\"registered\": N}`",
-        VerwalterEndpoint::Action,
+        Secret(handlers::submit_action),
     ),
     HttpRoute::post(
         "/v1/wait_action",
         "Submits an action and waits for the scheduler's response.",
         "any JSON",
         "JSON, or 204",
-        VerwalterEndpoint::WaitAction,
+        Secret(handlers::wait_for_action),
     ),
     HttpRoute::post(
         "/v1/try_action",
         "Previews the changes of an action by node and role, without applying them.",
         "any JSON",
         "`{\"changes\": […], \"notes\": […], \"answer\": …, \"log\": \"…\"}`",
-        VerwalterEndpoint::TryAction,
+        Secret(handlers::preview_action),
     ),
     HttpRoute::get(
         "/v1/action_is_pending/{id}",
         "Reports whether an action is still pending.",
         "`{\"pending\": true}`",
-        VerwalterEndpoint::IsPending,
+        Public(handlers::is_action_pending),
     ),
     HttpRoute::post(
         "/v1/force_render_all",
         "Renders all roles on this node again.",
         "",
         "`\"ok\"`",
-        VerwalterEndpoint::ForceRenderAll,
+        Secret(handlers::render_all),
     ),
     HttpRoute::post(
         "/v1/render/{role}",
         "Renders one role on this node again from the current schedule.",
         "",
         "`\"ok\"`",
-        VerwalterEndpoint::Render,
+        Secret(handlers::render_role),
     ),
     HttpRoute::post(
         "/v1/restore/{role}",
         "Restores the previous rendered state of a role on this node. Refuses an application.",
         "",
         "`\"ok\"`",
-        VerwalterEndpoint::Restore,
+        Secret(handlers::restore_role),
     ),
     HttpRoute::get(
         "/v1/roles_data.*",
         "Roles on this node, with their variables.",
         "JSON",
-        VerwalterEndpoint::Roles,
+        Secret(|call| call.formatted(call.daemon.active_schedule.roles(latest_schedule(call.daemon)?))),
     ),
     HttpRoute::post(
         "/v1/query/{path*}",
         "Result of the function `query` in `scheduler/v1/query.wasm`.",
         "any JSON",
         "JSON",
-        VerwalterEndpoint::Query,
+        Secret(handlers::query),
     ),
     HttpRoute::get(
         "/v1/wasm/{file}",
         "The modules `scheduler.wasm` and `query.wasm`, for custom web UIs that run them.",
         "WebAssembly",
-        VerwalterEndpoint::WasmModule,
+        Public(handlers::wasm_module),
     ),
     HttpRoute::get(
         "/v1/role_metrics/{role}",
         "The last ten minutes of a role's metrics from all nodes: CPU, memory, and the queries that the \
          schedule defines as `ROLE.…`.",
         "JSON, like cantal's `/v2/cluster/query`",
-        VerwalterEndpoint::Chart,
+        Public(handlers::chart),
     ),
     HttpRoute::get(
         "/v1/log/role/{role}/{file}",
         "Deployment log of a role; `latest` is the newest file. Supports range requests.",
         "text",
-        VerwalterEndpoint::RoleLog,
+        Secret(|call| serve_log(&call, RequestedLogStream::Role(call.param("role")))),
     ),
     HttpRoute::get(
         "/v1/log/containers/{role}",
         "Output of a role's containers on this node, as stored by lithos. Supports range requests.",
         "text",
-        VerwalterEndpoint::ContainerLog,
+        Secret(handlers::container_log),
     ),
     HttpRoute::get(
         "/v1/log/external/{name}/{path*}",
         "Log of another program, from a directory that `sandbox/` allows.",
         "text",
-        VerwalterEndpoint::ExternalLog,
+        Secret(handlers::external_log),
     ),
     HttpRoute::get(
         "/v1/log/{stream}/{file}",
         "The `index`, `global` or `changes` log.",
         "text",
-        VerwalterEndpoint::Log,
+        Secret(handlers::deployment_log),
     ),
     HttpRoute::get(
         "/v1/images.*",
@@ -400,57 +312,57 @@ pub const ROUTES: HttpRouteTable<VerwalterEndpoint> = HttpRouteTable(&[
          and the reason why this node retains the image.",
         "`{\"shop.3f9a12c4d5e6\": {\"machines\": {\"alpha\": 1.0, \"beta\": 0.6}, \"version\": \"v7\", \
          \"by\": \"ci\", \"kept\": \"a role needs it\"}}`",
-        VerwalterEndpoint::Images,
+        Public(|call| call.formatted(call.daemon.distribution.deployed_images())),
     ),
     HttpRoute::get(
         "/v1/events.*",
         "Cluster events, oldest first: leader changes, failures, moves, releases and operator actions.",
         "JSON: `[{\"time\": ms, \"text\": …}]`",
-        VerwalterEndpoint::Events,
+        Secret(|call| call.formatted(call.daemon.history.all())),
     ),
     HttpRoute::get(
         "/v1/audit.*",
         "The logins, deployments, commands and actions that this node received, oldest first.",
         "JSON: a list of objects with `time`, `user`, `source`, `action` and `result`",
-        VerwalterEndpoint::Audit,
+        Secret(|call| call.formatted(audit::read(&call.daemon.options.storage))),
     ),
     HttpRoute::get(
         "/v1/files.*",
         "Digests of the scheduler, templates and runtime metadata on this node, by path.",
         "JSON",
-        VerwalterEndpoint::Files,
+        Secret(|call| call.formatted(files::digests(&call.daemon.options.config).map_err(internal_error)?)),
     ),
     HttpRoute::get(
         "/v1/backups.*",
         "Names of the hourly, daily and weekly schedule backups.",
         "JSON",
-        VerwalterEndpoint::Backups,
+        Public(|call| call.formatted(backup::names(&call.daemon.options.storage))),
     ),
     HttpRoute::get(
         "/v1/backup/{name}",
         "One schedule backup, with its metadata.",
         "JSON",
-        VerwalterEndpoint::Backup,
+        Secret(handlers::schedule_backup),
     ),
     HttpRoute::post(
         "/v1/rollback/{name}",
         "Restores a schedule backup; the scheduler continues from it. Leader only.",
         "",
         "`\"ok\"`",
-        VerwalterEndpoint::Rollback,
+        Secret(handlers::roll_back),
     ),
     HttpRoute::get(
         "/v1/leader-redirect-by-node-name",
         "Redirects to the web UI of the leader.",
         "308",
-        VerwalterEndpoint::LeaderRedirect,
+        Public(handlers::redirect_to_leader),
     ),
     HttpRoute::post(
         "/v1/port_check",
         "Probes the cluster's ports at the client's address, for `verwalter check-ports`.",
         "",
         "JSON",
-        VerwalterEndpoint::PortCheck,
+        Secret(handlers::check_ports),
     ),
     HttpRoute::post(
         "/v1/graphql",
@@ -458,12 +370,12 @@ pub const ROUTES: HttpRouteTable<VerwalterEndpoint> = HttpRouteTable(&[
          `graphql-ws`).",
         "`{\"query\": \"{status{numErrors}}\"}`",
         "JSON",
-        VerwalterEndpoint::Graphql,
+        Graphql,
     ),
     HttpRoute::get(
         "/v1/api.*",
         "List of HTTP routes.",
         "JSON",
-        VerwalterEndpoint::Api,
+        Public(handlers::list_routes),
     ),
 ]);

@@ -92,7 +92,7 @@ pub fn asset(request: &HttpRequest) -> Option<HttpResponse> {
 /// Redirects `/application/shop/` to `/application/shop`. The page's relative links work only without the slash.
 pub fn redirect_without_slash(request: &HttpRequest) -> Option<HttpResponse> {
     let path = request.path.strip_suffix('/')?;
-    if endpoint_at(request, path)? != VerwalterEndpoint::Page {
+    if !matches!(endpoint_at(request, path)?, VerwalterEndpoint::Page) {
         return None;
     }
     let name = percent_encode_path(path.rsplit('/').next()?);
