@@ -6,7 +6,7 @@ use std::io;
 
 use cluster::ClockReading;
 use cluster::api_client::{parse_json_response, with_read_token};
-use cluster::http::{HttpConnectionId, HttpRequest, HttpResponse, ReceivedHttpResponse};
+use cluster::http::{HttpConnectionId, HttpResponse, ReceivedHttpResponse};
 use common::application::activity::{ApplicationActivity, waits};
 use common::metrics::instance::InstanceExitCause;
 use common::metrics::reader;
@@ -15,8 +15,8 @@ use sys::time::UnixTime;
 use verwalter_model::instances::state::ReportedInstanceExitCause;
 
 use super::activity_metrics::{self, ActivityMetrics};
-use super::routes::DistributionApiRejection;
-use super::{ImageDistributionProcess, deploy_api, report_api};
+use super::routes::DistributionApiResult;
+use super::{ImageDistributionProcess, report_api};
 use crate::host::containers;
 use crate::probes::pages::store::PageStore;
 
@@ -33,10 +33,7 @@ pub fn start(
     process: &mut ImageDistributionProcess,
     client: HttpConnectionId,
     application: &str,
-    request: &HttpRequest,
-    now: ClockReading,
-) -> Result<(), DistributionApiRejection> {
-    deploy_api::authorize_request(process, application, request, now)?;
+) -> DistributionApiResult<()> {
     report_api::require_sandbox(process, application)?;
     let call = activity_metrics::query(process.settings.cantal, application);
     let query = process
@@ -97,7 +94,7 @@ pub fn finish(
 }
 
 /// Returns the waits of each instance as text.
-pub fn describe_waits(application: &str) -> Result<HttpResponse, DistributionApiRejection> {
+pub fn describe_waits(application: &str) -> DistributionApiResult {
     let found =
         waits::scan(|| containers::processes_by_instance(application)).map_err(|reason| (500, reason))?;
     let texts = found
@@ -106,7 +103,7 @@ pub fn describe_waits(application: &str) -> Result<HttpResponse, DistributionApi
     Ok(HttpResponse::json(&BTreeMap::from_iter(texts)))
 }
 
-pub fn list_pages(application: &str, since: &str) -> Result<HttpResponse, DistributionApiRejection> {
+pub fn list_pages(application: &str, since: &str) -> DistributionApiResult {
     let since = since
         .parse()
         .map_err(|_| (400, format!("invalid time {since:?}; use a Unix time in seconds")))?;

@@ -10,7 +10,7 @@ use common::lithos_config::sandbox::HOST_PATH_KEYS;
 use sys::path::ConfinedRootDir;
 
 use super::ImageDistributionProcess;
-use super::routes::{DistributionApiRejection, parse_body};
+use super::routes::{DistributionApiResult, parse_body};
 
 fn open_volume(application: &str, volume: &str) -> io::Result<ConfinedRootDir> {
     let sandbox = LithosDirectories::of_this_host()
@@ -19,10 +19,7 @@ fn open_volume(application: &str, volume: &str) -> io::Result<ConfinedRootDir> {
     ConfinedRootDir::open(sandbox.data_dir().ok_or(io::ErrorKind::NotFound)?)?.subroot(volume)
 }
 
-pub(super) fn find_conflicts(
-    application: &str,
-    request: &HttpRequest,
-) -> Result<HttpResponse, DistributionApiRejection> {
+pub(super) fn find_conflicts(application: &str, request: &HttpRequest) -> DistributionApiResult {
     let query: ConflictQuery = parse_body(request)?;
     let update = match open_volume(application, &query.volume) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(CheckoutUpdate::default()),

@@ -14,7 +14,7 @@ use verwalter_model::ssh::login::user_name;
 
 use super::release_requests;
 use super::report_api::describe_release;
-use crate::distribution::process::routes::{DistributionApiRejection, parse_body};
+use crate::distribution::process::routes::{DistributionApiResult, parse_body};
 use crate::distribution::process::{ImageDistributionProcess, deploy_api};
 
 #[derive(Deserialize)]
@@ -57,7 +57,7 @@ pub fn redeploy(
     action: &str,
     request: &HttpRequest,
     now: ClockReading,
-) -> Result<String, DistributionApiRejection> {
+) -> DistributionApiResult<String> {
     let body: ConsoleRedeployRequest = parse_body(request)?;
     let user = user_name(request);
     let action = match (action, body.version, body.service) {

@@ -21,7 +21,7 @@ use sys::time::{self, MonotonicTime};
 use verwalter_model::distribution::accept::AuthorizedSigner;
 use verwalter_model::distribution::file_times::{FileTimeTable, ImagePart};
 use verwalter_model::distribution::manifest::{
-    CONFIGURATION, ReleaseManifestImageRef, SignedReleaseManifest, application_of, is_application_name,
+    CONFIGURATION, ReleaseManifestImageRef, SignedReleaseManifest, is_application_name,
 };
 use verwalter_model::distribution::messages::{
     ApplicationReleaseHistory, DeployPreflightResponse, ImagePartsToUpload,
@@ -34,7 +34,7 @@ use verwalter_model::distribution::{
 };
 use verwalter_model::secrets_key;
 
-use super::routes::DistributionApiRejection;
+use super::routes::DistributionApiResult;
 use super::{ImageDistributionProcess, configuration, key_revocation, reports};
 use crate::distribution::container_summary::ImageSummary;
 use crate::distribution::process::running_release;
@@ -98,7 +98,7 @@ pub fn authorize_request(
     application: &str,
     request: &HttpRequest,
     now: ClockReading,
-) -> Result<AuthorizedSigner, DistributionApiRejection> {
+) -> DistributionApiResult<AuthorizedSigner> {
     process.reload_rules_and_keys();
     let signer = auth::authenticate(&process.rules, request, now.wall).map_err(|reason| (401, reason))?;
     let client_version = request.headers.get(auth::CLIENT_VERSION_HEADER);
@@ -121,10 +121,8 @@ pub fn authorize_request(
 pub(super) fn handle_preflight(
     process: &mut ImageDistributionProcess,
     application: &str,
-    request: &HttpRequest,
-    now: ClockReading,
-) -> Result<HttpResponse, DistributionApiRejection> {
-    let signer = authorize_request(process, application, request, now)?;
+    signer: &AuthorizedSigner,
+) -> HttpResponse {
     process.applications.refresh();
     let sandbox = process.store.sandbox(&process.rules, application);
     let unreachable = process.exchange.unreachable_peers().map(|(_, last)| last);
@@ -180,7 +178,7 @@ pub(super) fn handle_preflight(
         .applications
         .parent_of(application)
         .map_or(application, String::as_str);
-    Ok(HttpResponse::json(&DeployPreflightResponse {
+    HttpResponse::json(&DeployPreflightResponse {
         node: process.settings.hostname.clone(),
         other_nodes: others.collect(),
         architectures: architectures.collect(),
@@ -217,7 +215,7 @@ pub(super) fn handle_preflight(
             .map(|sandbox| sandbox.id_maps.clone())
             .unwrap_or_default(),
         refusal: sandbox.err(),
-    }))
+    })
 }
 
 /// Returns the indexes of the application's newest release, to which an uploaded index may refer. Images that
@@ -237,27 +235,18 @@ fn newest_indexes(process: &ImageDistributionProcess, application: &str) -> Vec<
         .collect()
 }
 
-pub(super) fn handle_index_chunks(
-    process: &mut ImageDistributionProcess,
-    application: &str,
-    request: &HttpRequest,
-    now: ClockReading,
-) -> Result<HttpResponse, DistributionApiRejection> {
-    authorize_request(process, application, request, now)?;
+pub(super) fn handle_index_chunks(process: &ImageDistributionProcess, application: &str) -> HttpResponse {
     let indexes = newest_indexes(process, application);
     let chunks = indexes.iter().flat_map(|index| index_delta::chunks(index));
-    Ok(HttpResponse::json(&Vec::from_iter(
-        chunks.map(|(digest, _)| digest),
-    )))
+    HttpResponse::json(&Vec::from_iter(chunks.map(|(digest, _)| digest)))
 }
 
 pub(super) fn handle_file_times(
-    process: &mut ImageDistributionProcess,
-    [application, process_name, part]: [&&str; 3],
-    request: &HttpRequest,
-    now: ClockReading,
-) -> Result<HttpResponse, DistributionApiRejection> {
-    authorize_request(process, application, request, now)?;
+    process: &ImageDistributionProcess,
+    application: &str,
+    process_name: &str,
+    part: &str,
+) -> DistributionApiResult {
     let part =
         ImagePart::parse(part).ok_or_else(|| (404, format!("unknown image {part:?}; use top or base")))?;
     let store = &process.store;
@@ -267,7 +256,7 @@ pub(super) fn handle_file_times(
         .for_application(application)
         .into_iter()
         .find_map(|release| {
-            let image = part.image_of(release.processes()?.get(*process_name)?)?;
+            let image = part.image_of(release.processes()?.get(process_name)?)?;
             store
                 .indexes
                 .get(release.images().iter().find(|other| other.name == *image)?)
@@ -277,13 +266,7 @@ pub(super) fn handle_file_times(
     ))
 }
 
-pub(super) fn handle_image_summary(
-    process: &mut ImageDistributionProcess,
-    image: &str,
-    request: &HttpRequest,
-    now: ClockReading,
-) -> Result<HttpResponse, DistributionApiRejection> {
-    authorize_request(process, application_of(image).unwrap_or_default(), request, now)?;
+pub(super) fn handle_image_summary(process: &ImageDistributionProcess, image: &str) -> DistributionApiResult {
     let store = &process.store;
     let layout = store
         .image_reference(image)
@@ -299,12 +282,10 @@ pub(super) fn handle_image_summary(
 
 pub(super) fn handle_index_upload(
     process: &mut ImageDistributionProcess,
-    [image, offset, length]: [&&str; 3],
+    [application, image, offset, length]: [&str; 4],
     request: &HttpRequest,
     now: ClockReading,
-) -> Result<HttpResponse, DistributionApiRejection> {
-    let application = application_of(image).unwrap_or_default();
-    authorize_request(process, application, request, now)?;
+) -> DistributionApiResult {
     let bad_request = |reason: String| (400, reason);
     let number = |text: &str| {
         text.parse::<usize>()
@@ -355,7 +336,7 @@ pub fn handle_manifest_upload(
     process: &mut ImageDistributionProcess,
     request: &HttpRequest,
     now: ClockReading,
-) -> Result<HttpResponse, DistributionApiRejection> {
+) -> DistributionApiResult {
     let parsed = SignedReleaseManifest::parse(&String::from_utf8_lossy(&request.body));
     let application = parsed
         .as_ref()
@@ -472,7 +453,7 @@ pub fn handle_manifest_upload(
 pub fn check_base(
     process: &ImageDistributionProcess,
     release: &SignedReleaseManifest,
-) -> Result<(), DistributionApiRejection> {
+) -> DistributionApiResult<()> {
     let manifest = &release.manifest;
     let known = process.store.releases.for_application(&manifest.application);
     configuration::check_base(manifest, known.first().map(|newest| &newest.manifest))
@@ -486,7 +467,7 @@ pub fn check_base(
 pub fn stored_index(
     store: &ImageStore,
     image: &ReleaseManifestImageRef,
-) -> Result<Rc<ImageBlockLayout>, DistributionApiRejection> {
+) -> DistributionApiResult<Rc<ImageBlockLayout>> {
     let layout = store.indexes.get(image);
     layout.ok_or_else(|| {
         (
@@ -503,7 +484,7 @@ fn accept_index(
     release: &SignedReleaseManifest,
     sandbox: &SandboxImageSettings,
     is_new_release: bool,
-) -> Result<bool, DistributionApiRejection> {
+) -> DistributionApiResult<bool> {
     let (store, hostname) = (&mut process.store, &process.settings.hostname);
     let (uploaded, text) = take_upload(&mut process.uploads.complete, &image.name).unzip();
     let Some(layout) = uploaded.map(Rc::new).or_else(|| store.indexes.get(image)) else {
@@ -600,16 +581,6 @@ pub fn check_application(
     ))
 }
 
-pub(super) fn handle_release_history(
-    process: &mut ImageDistributionProcess,
-    application: &str,
-    request: &HttpRequest,
-    now: ClockReading,
-) -> Result<HttpResponse, DistributionApiRejection> {
-    authorize_request(process, application, request, now)?;
-    Ok(HttpResponse::json(&release_history(process, application)))
-}
-
 pub fn release_history(process: &ImageDistributionProcess, application: &str) -> ApplicationReleaseHistory {
     let mut history = ApplicationReleaseHistory {
         rollout: process.inputs.rollouts.get(application).cloned(),
@@ -638,7 +609,7 @@ fn check_signer(
     process: &ImageDistributionProcess,
     signer: &AuthorizedSigner,
     release: &SignedReleaseManifest,
-) -> Result<(), DistributionApiRejection> {
+) -> DistributionApiResult<()> {
     let manifest = &release.manifest;
     if !release.is_signed_by(&signer.key) || process.rules.find_signer(&manifest.key) != Some(signer) {
         return Err((
@@ -665,7 +636,7 @@ fn check_signer(
 fn check_version_name(
     process: &ImageDistributionProcess,
     release: &SignedReleaseManifest,
-) -> Result<(), DistributionApiRejection> {
+) -> DistributionApiResult<()> {
     let manifest = &release.manifest;
     let name_collision = release.images().iter().find_map(|image| {
         let stored = process.store.image_reference(&image.name)?;
@@ -693,7 +664,7 @@ fn check_signing_time(
     process: &ImageDistributionProcess,
     release: &SignedReleaseManifest,
     now: ClockReading,
-) -> Result<(), DistributionApiRejection> {
+) -> DistributionApiResult<()> {
     let skew_secs = release.manifest.signed_at_secs.abs_diff(now.wall.as_secs());
     if skew_secs <= MAX_CLOCK_SKEW.as_secs() {
         return Ok(());
@@ -710,8 +681,7 @@ pub(super) fn handle_block_upload(
     image: &str,
     request: &HttpRequest,
     now: ClockReading,
-) -> Result<HttpResponse, DistributionApiRejection> {
-    authorize_request(process, application_of(image).unwrap_or_default(), request, now)?;
+) -> DistributionApiResult {
     let body = compression::decompress(&request.body).map_err(|reason| (400, reason))?;
     if process.inspector.receive(&process.store, image, &body)
         && process.store.image_reference(image).is_none()
@@ -738,11 +708,9 @@ pub(super) fn handle_block_upload(
 
 pub(super) fn handle_rollout_status(
     process: &mut ImageDistributionProcess,
-    [application, version]: [&&str; 2],
-    request: &HttpRequest,
-    now: ClockReading,
-) -> Result<HttpResponse, DistributionApiRejection> {
-    authorize_request(process, application, request, now)?;
+    application: &str,
+    version: &str,
+) -> DistributionApiResult {
     let release = process
         .store
         .releases

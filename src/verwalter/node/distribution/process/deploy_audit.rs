@@ -1,7 +1,7 @@
 //! Adds deployments to the audit history.
 
 use cluster::ClockReading;
-use cluster::http::{HttpRequest, HttpResponse};
+use cluster::http::HttpRequest;
 use verwalter_model::application::status::ApplicationStatus;
 use verwalter_model::audit::AuditRecord;
 use verwalter_model::distribution::accept::AuthorizedSigner;
@@ -10,7 +10,7 @@ use verwalter_model::distribution::manifest::SignedReleaseManifest;
 use verwalter_model::distribution::release::ReleaseKind;
 
 use crate::distribution::process::report_api::describe_release;
-use crate::distribution::process::routes::DistributionApiRejection;
+use crate::distribution::process::routes::{DistributionApiRejection, DistributionApiResult};
 use crate::distribution::process::{ImageDistributionProcess, deploy_api};
 
 /// Handles the upload of a manifest. A client sends its manifest several times, so only the request that stores or
@@ -20,7 +20,7 @@ pub fn handle_manifest_upload(
     source: &str,
     request: &HttpRequest,
     now: ClockReading,
-) -> Result<HttpResponse, DistributionApiRejection> {
+) -> DistributionApiResult {
     let release = SignedReleaseManifest::parse(&String::from_utf8_lossy(&request.body)).ok();
     let new_release = release.filter(|release| process.store.releases.get(&release.name()).is_none());
     let response = deploy_api::handle_manifest_upload(process, request, now);

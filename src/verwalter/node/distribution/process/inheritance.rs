@@ -13,7 +13,7 @@ use verwalter_model::distribution::manifest::{
 };
 use verwalter_model::distribution::release::{Release, ReleaseKind, repeatable_variables};
 
-use super::routes::{DistributionApiRejection, parse_body};
+use super::routes::{DistributionApiResult, parse_body};
 use super::{ImageDistributionProcess, release_requests, reports};
 
 /// Takes a [`DataRelease`] of the parent, and responds with the same releases under the copy's version names.
@@ -22,7 +22,7 @@ pub fn handle_request(
     application: &str,
     request: &HttpRequest,
     now: ClockReading,
-) -> Result<HttpResponse, DistributionApiRejection> {
+) -> DistributionApiResult {
     let wanted: DataRelease = parse_body(request)?;
     let parent = check_copy(process, application).map_err(|reason| (409, reason))?;
     let find = |version: &String| {
@@ -87,7 +87,7 @@ fn inherit(
     application: &str,
     original: &SignedReleaseManifest,
     now: ClockReading,
-) -> Result<String, DistributionApiRejection> {
+) -> DistributionApiResult<String> {
     let releases = process.store.releases.for_application(application);
     let after_newest = releases
         .first()

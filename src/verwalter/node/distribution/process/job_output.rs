@@ -3,24 +3,22 @@
 use std::path::Path;
 
 use cluster::ClockReading;
-use cluster::http::{HttpRequest, HttpResponse};
+use cluster::http::HttpResponse;
 use common::lithos_config::log_markers::{PROCESS_MARKER, START_FAILURE_MARKER, START_MARKER};
 use common::metrics::instance::ServiceInstancePhase;
 use common::metrics::job::{self, JobState};
 use verwalter_model::application::output_log::{self, ApplicationLogLine, JobOutputPage};
 use verwalter_model::instances::state::ReportedInstancePhase;
 
-use super::routes::DistributionApiRejection;
-use super::{ImageDistributionProcess, deploy_api, report_api};
+use super::routes::DistributionApiResult;
+use super::{ImageDistributionProcess, report_api};
 use crate::host::retained_log::{self, LogChunk, LogPosition, LogReadError};
 
 pub fn handle_request(
     process: &mut ImageDistributionProcess,
     [application, job, cursor]: [&str; 3],
-    request: &HttpRequest,
     now: ClockReading,
-) -> Result<HttpResponse, DistributionApiRejection> {
-    deploy_api::authorize_request(process, application, request, now)?;
+) -> DistributionApiResult {
     // The output of running services and scheduled commands is available only through SSH.
     let status = process.inputs.application_status.get(application);
     let is_release_job = status

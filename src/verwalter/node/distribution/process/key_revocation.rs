@@ -3,27 +3,25 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use cluster::ClockReading;
 use cluster::http::{HttpRequest, HttpResponse};
 use common::secrets::openssh;
-use verwalter_model::distribution::accept::key_file_fingerprint;
+use verwalter_model::distribution::accept::{AuthorizedSigner, key_file_fingerprint};
 use verwalter_model::distribution::manifest::{CONFIGURATION, SignedReleaseManifest};
 use verwalter_model::distribution::revocation::key_name;
 use verwalter_model::distribution::revocation::{KeyRevocation, RevocationRequest, RevocationResponse};
 
 use super::deploy_api::{self, RequestedParts};
-use super::routes::{DistributionApiRejection, parse_body};
+use super::routes::{DistributionApiResult, parse_body};
 use super::{ImageDistributionProcess, configuration, deploy_audit};
 use crate::distribution::store::revoked_keys::KEYS_DIR;
 
 /// Revokes keys by name. The client repeats the request until no node accepts them.
 pub fn handle_request(
     process: &mut ImageDistributionProcess,
+    owner: &AuthorizedSigner,
     source: &str,
     request: &HttpRequest,
-    now: ClockReading,
-) -> Result<HttpResponse, DistributionApiRejection> {
-    let owner = deploy_api::authorize_request(process, CONFIGURATION, request, now)?;
+) -> DistributionApiResult {
     let RevocationRequest { names } = parse_body(request)?;
     let configurations = process.store.releases.for_application(CONFIGURATION);
     let revision = configurations
@@ -40,7 +38,7 @@ pub fn handle_request(
                     name,
                 },
             );
-            deploy_audit::record(process, &owner, source, &action, None);
+            deploy_audit::record(process, owner, source, &action, None);
         }
     }
     // Root may have copied the file of a revoked key to this node.
@@ -79,7 +77,7 @@ fn accepted_keys(process: &ImageDistributionProcess) -> BTreeMap<String, String>
 pub fn check_configuration(
     process: &mut ImageDistributionProcess,
     release: &SignedReleaseManifest,
-) -> Result<RequestedParts, DistributionApiRejection> {
+) -> DistributionApiResult<RequestedParts> {
     let (manifest, image) = (&release.manifest, release.image());
     let earlier = process.store.releases.for_application(CONFIGURATION);
     let revisions = earlier

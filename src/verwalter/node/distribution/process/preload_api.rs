@@ -14,13 +14,13 @@ use std::time::Duration;
 use cluster::ClockReading;
 use cluster::http::{HttpMethod, HttpRequest, HttpResponse};
 use sys::time::{self, MonotonicTime};
+use verwalter_model::distribution::accept::AuthorizedSigner;
 use verwalter_model::distribution::manifest::is_application_name;
 use verwalter_model::distribution::{block_ranges, compression, image_history, preload};
 
 use super::ImageDistributionProcess;
-use super::deploy_api::authorize_request;
 use super::peer_requests::signed_request;
-use super::routes::DistributionApiRejection;
+use super::routes::DistributionApiResult;
 use crate::distribution::store::preloaded::PreloadedBlocks;
 use crate::distribution::store::retention::has_spare_space;
 
@@ -29,10 +29,7 @@ const MAX_PENDING_BATCHES: usize = 32;
 /// The client pauses for this long once half that number is pending, so that slower peers miss no batch.
 const PEER_DELAY: Duration = Duration::from_millis(100);
 
-fn check_unreleased(
-    process: &ImageDistributionProcess,
-    application: &str,
-) -> Result<(), DistributionApiRejection> {
+fn check_unreleased(process: &ImageDistributionProcess, application: &str) -> DistributionApiResult<()> {
     if process.store.releases.for_application(application).is_empty() {
         return Ok(());
     }
@@ -43,11 +40,11 @@ fn check_unreleased(
 /// registry image from another application.
 pub(super) fn handle_query(
     process: &mut ImageDistributionProcess,
-    [application, image_digest]: [&&str; 2],
+    application: &str,
+    image_digest: &str,
+    signer: &AuthorizedSigner,
     request: &HttpRequest,
-    now: ClockReading,
-) -> Result<HttpResponse, DistributionApiRejection> {
-    let signer = authorize_request(process, application, request, now)?;
+) -> DistributionApiResult {
     check_unreleased(process, application)?;
     let releases = &process.store.releases;
     let has_image = |other: &str| {
@@ -57,10 +54,10 @@ pub(super) fn handle_query(
         pulled.any(|image| image.digest() == Some(image_digest))
     };
     let mut others = releases.applications().into_iter();
-    if others.any(|other| process.rules.authorize(&signer, other).is_ok() && has_image(other)) {
+    if others.any(|other| process.rules.authorize(signer, other).is_ok() && has_image(other)) {
         return Ok(HttpResponse::json(&()));
     }
-    let preloaded = process.store.preloaded.get(*application);
+    let preloaded = process.store.preloaded.get(application);
     let digests = request.body.as_chunks().0.iter().enumerate();
     let missing = digests.filter(|(_, digest)| preloaded.is_none_or(|blocks| !blocks.contains(digest)));
     Ok(HttpResponse::json(&block_ranges::encode(
@@ -74,8 +71,7 @@ pub(super) fn handle_upload(
     application: &str,
     request: &HttpRequest,
     now: ClockReading,
-) -> Result<HttpResponse, DistributionApiRejection> {
-    authorize_request(process, application, request, now)?;
+) -> DistributionApiResult {
     let size = store_batch(process, application, &request.body, now)?;
     let rate = process.rules.rate();
     if rate.is_none() {
@@ -112,7 +108,7 @@ pub(super) fn store_batch(
     application: &str,
     body: &[u8],
     now: ClockReading,
-) -> Result<usize, DistributionApiRejection> {
+) -> DistributionApiResult<usize> {
     if !is_application_name(application) {
         return Err((400, format!("invalid application name {application:?}")));
     }

@@ -7,23 +7,24 @@ use cluster::http::{HttpRequest, HttpResponse};
 use common::secrets::Ed25519PrivateKey;
 use sys::random;
 use verwalter_decisions::releases::repeat::{remaining_action, repeat};
+use verwalter_model::distribution::accept::AuthorizedSigner;
 use verwalter_model::distribution::manifest::{ReleaseManifest, SignedReleaseManifest};
 use verwalter_model::distribution::release::Release;
 use verwalter_model::distribution::release_request::{ReleaseRequest, ReleaseRequestResponse};
 use verwalter_model::distribution::rollback_secrets::SecretDifferences;
 
-use super::routes::{DistributionApiRejection, parse_body};
+use super::routes::{DistributionApiResult, parse_body};
 use super::{ImageDistributionProcess, deploy_api, deploy_audit, release_secrets, running_release};
 use crate::host::spare_space;
 
 pub fn handle_request(
     process: &mut ImageDistributionProcess,
     application: &str,
+    signer: &AuthorizedSigner,
     source: &str,
     request: &HttpRequest,
     now: ClockReading,
-) -> Result<HttpResponse, DistributionApiRejection> {
-    let signer = deploy_api::authorize_request(process, application, request, now)?;
+) -> DistributionApiResult {
     let body: ReleaseRequest = parse_body(request)?;
     let mut response = ReleaseRequestResponse::default();
     if let Some(stored) = process
@@ -45,7 +46,7 @@ pub fn handle_request(
             let stored = store(process, &release, signer.is_owner());
             deploy_audit::record(
                 process,
-                &signer,
+                signer,
                 source,
                 &deploy_audit::describe(process, &release),
                 stored.as_ref().err(),
@@ -69,7 +70,7 @@ pub fn build(
     request: &ReleaseRequest,
     sender: &str,
     now: ClockReading,
-) -> Result<Option<(SignedReleaseManifest, String, SecretDifferences)>, DistributionApiRejection> {
+) -> DistributionApiResult<Option<(SignedReleaseManifest, String, SecretDifferences)>> {
     let history = deploy_api::release_history(process, application);
     let Some(action) = remaining_action(&history, request.action.clone()) else {
         return Ok(None);
@@ -99,10 +100,7 @@ pub fn build(
 /// The manifest format requires a signature, so the node uses a temporary key and records the sender's name in place
 /// of a fingerprint. The other nodes accept the release because of the cluster key, and give it only the permissions
 /// of a deploy key.
-pub fn sign(
-    mut manifest: ReleaseManifest,
-    sender: &str,
-) -> Result<SignedReleaseManifest, DistributionApiRejection> {
+pub fn sign(mut manifest: ReleaseManifest, sender: &str) -> DistributionApiResult<SignedReleaseManifest> {
     manifest.key = sender.into();
     let key = random::bytes()
         .ok()
@@ -126,7 +124,7 @@ pub fn store(
     process: &mut ImageDistributionProcess,
     release: &SignedReleaseManifest,
     by_owner: bool,
-) -> Result<(), DistributionApiRejection> {
+) -> DistributionApiResult<()> {
     let application = &release.manifest.application;
     if needs_owner_signature(process, release) {
         let cause = match release.restricted_variables().first() {

@@ -10,7 +10,7 @@ use verwalter_model::distribution::release_rules::decode_processes;
 use verwalter_model::distribution::rollback_secrets::{SecretDifferences, join};
 use verwalter_model::distribution::version;
 
-use super::routes::{DistributionApiRejection, parse_body};
+use super::routes::{DistributionApiResult, parse_body};
 use super::{ImageDistributionProcess, deploy_api, release_requests};
 use crate::release_secrets::SecretsRule;
 
@@ -83,7 +83,7 @@ pub fn handle_restore(
     application: &str,
     request: &HttpRequest,
     now: ClockReading,
-) -> Result<HttpResponse, DistributionApiRejection> {
+) -> DistributionApiResult {
     let operation: DataOperation = parse_body(request)?;
     let data = &operation.restore;
     let history = deploy_api::release_history(process, application);
@@ -126,7 +126,7 @@ pub fn handle_restore(
 }
 
 /// An older leader would start the substitute at once, on the wrong data.
-fn require_upgraded_nodes(process: &ImageDistributionProcess) -> Result<(), DistributionApiRejection> {
+fn require_upgraded_nodes(process: &ImageDistributionProcess) -> DistributionApiResult<()> {
     let mut nodes = process
         .exchange
         .announcements()

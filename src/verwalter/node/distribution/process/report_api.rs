@@ -29,8 +29,8 @@ use verwalter_model::schedule::roles::placements;
 use verwalter_model::schedule::rollout::RoleRolloutProgress;
 use verwalter_model::secrets_key;
 
-use crate::distribution::process::routes::DistributionApiRejection;
-use crate::distribution::process::{ImageDistributionProcess, checkout_api, deploy_api, reports};
+use crate::distribution::process::routes::DistributionApiResult;
+use crate::distribution::process::{ImageDistributionProcess, checkout_api, reports};
 use crate::distribution::store::ImageStore;
 use crate::distribution::volume_rules::processes_with_volumes;
 use crate::host::data_directory::DataDirectory;
@@ -78,10 +78,7 @@ impl ScheduledApplicationState {
     }
 }
 
-pub fn require_sandbox(
-    process: &ImageDistributionProcess,
-    application: &str,
-) -> Result<(), DistributionApiRejection> {
+pub fn require_sandbox(process: &ImageDistributionProcess, application: &str) -> DistributionApiResult<()> {
     if SandboxImageSettings::names()
         .iter()
         .any(|name| name == application)
@@ -102,8 +99,7 @@ pub fn handle_request(
     application: &str,
     request: &HttpRequest,
     now: ClockReading,
-) -> Result<HttpResponse, DistributionApiRejection> {
-    deploy_api::authorize_request(process, application, request, now)?;
+) -> DistributionApiResult {
     let node = &process.settings.hostname;
     require_sandbox(process, application)?;
     let mut status = reports::application_status(process, application).unwrap_or_default();

@@ -37,10 +37,12 @@
 //!
 //! A batch of blocks starts with a line that lists the block numbers.
 
+use cluster::http::HttpMethod::{Get, Post, Put};
 use cluster::http::{HttpConnectionId, HttpMethod, HttpRequest, HttpResponse};
 use cluster::{ClockReading, auth as cluster_auth};
 use serde::de::DeserializeOwned;
 use sys::random;
+use verwalter_model::distribution::manifest::{CONFIGURATION, application_of};
 use verwalter_model::distribution::messages::ClusterJoinSettings;
 use verwalter_model::distribution::rate_limit::TransferRateLimiter;
 use verwalter_model::distribution::{auth, compression};
@@ -63,6 +65,8 @@ const MAX_CONCURRENT_BLOCK_RESPONSES: (usize, usize) = (3, 1);
 /// The HTTP status code and error message of a rejected request.
 pub type DistributionApiRejection = (u16, String);
 
+pub type DistributionApiResult<T = HttpResponse> = Result<T, DistributionApiRejection>;
+
 /// Dispatches `request` to its handler and sends the response.
 pub(super) fn handle_request(
     process: &mut ImageDistributionProcess,
@@ -71,112 +75,14 @@ pub(super) fn handle_request(
     now: ClockReading,
 ) {
     let parts: Vec<&str> = request.path.split('/').skip(1).collect();
-    let result = match (request.method, &parts[..]) {
-        (HttpMethod::Get, ["v1", "terms", application]) => {
-            deploy_api::handle_preflight(process, application, request, now)
-        }
-        (HttpMethod::Get, ["v1", "history", application]) => {
-            deploy_api::handle_release_history(process, application, request, now)
-        }
-        (HttpMethod::Post, ["v1", "version"]) => {
+    let result = match deploy_key_scope(request.method, &parts) {
+        Some(application) => handle_deploy_request(process, id, application, &parts, request, now),
+        // The manifest names its application, so this handler checks the key itself.
+        None if request.method == Post && parts == ["v1", "version"] => {
             let source = client_address(process, id, request);
-            deploy_audit::handle_manifest_upload(process, &source, request, now)
+            deploy_audit::handle_manifest_upload(process, &source, request, now).map(Some)
         }
-        (HttpMethod::Post, ["v1", "request", application]) => {
-            let source = client_address(process, id, request);
-            release_requests::handle_request(process, application, &source, request, now)
-        }
-        (HttpMethod::Post, ["v1", "revoke"]) => {
-            let source = client_address(process, id, request);
-            key_revocation::handle_request(process, &source, request, now)
-        }
-        (HttpMethod::Get, ["v1", "index_chunks", application]) => {
-            deploy_api::handle_index_chunks(process, application, request, now)
-        }
-        (HttpMethod::Get, ["v1", "file_times", application, name, part]) => {
-            deploy_api::handle_file_times(process, [application, name, part], request, now)
-        }
-        (HttpMethod::Get, ["v1", "containers", image]) => {
-            deploy_api::handle_image_summary(process, image, request, now)
-        }
-        (HttpMethod::Put, ["v1", "index", image, offset, length]) => {
-            deploy_api::handle_index_upload(process, [image, offset, length], request, now)
-        }
-        (HttpMethod::Put, ["v1", "blocks", image]) => {
-            deploy_api::handle_block_upload(process, image, request, now)
-        }
-        (HttpMethod::Post, ["v1", "preload", application, digest]) => {
-            preload_api::handle_query(process, [application, digest], request, now)
-        }
-        (HttpMethod::Put, ["v1", "preload", application]) => {
-            preload_api::handle_upload(process, application, request, now)
-        }
-        (HttpMethod::Get, ["v1", "follow", application, version]) => {
-            deploy_api::handle_rollout_status(process, [application, version], request, now)
-        }
-        (HttpMethod::Get, ["v1", "application", application]) => {
-            report_api::handle_request(process, application, request, now)
-        }
-        (HttpMethod::Get, ["v1", "activity", application]) => {
-            match activity_api::start(process, id, application, request, now) {
-                Ok(()) => return,
-                Err(rejection) => Err(rejection),
-            }
-        }
-        (HttpMethod::Get, ["v1", "pages", application, since]) => {
-            deploy_api::authorize_request(process, application, request, now)
-                .and_then(|_| activity_api::list_pages(application, since))
-        }
-        (HttpMethod::Get, ["v1", "job_output", application, job, cursor]) => {
-            job_output::handle_request(process, [application, job, cursor], request, now)
-        }
-        (HttpMethod::Post, ["v1", "conflicts", application]) => {
-            deploy_api::authorize_request(process, application, request, now)
-                .and_then(|_| checkout_api::find_conflicts(application, request))
-        }
-        (HttpMethod::Get, ["v1", "deployed", application]) => {
-            running_release::describe(process, application, request, now)
-        }
-        (_, parts) => {
-            // Reload the cluster keys, because the peer may sign with a key that was just added.
-            let _ = process.keys.reload();
-            match cluster_auth::authenticate(process.keys.all(), request, now) {
-                Err(rejection) => Ok(rejection),
-                Ok(()) => match (request.method, parts) {
-                    (HttpMethod::Get, ["v1", "releases", application]) => {
-                        Ok(console_api::list_releases(process, application))
-                    }
-                    (HttpMethod::Get, ["v1", "waits", application]) => {
-                        activity_api::describe_waits(application)
-                    }
-                    (HttpMethod::Get, ["v1", "page_list", application, since]) => {
-                        activity_api::list_pages(application, since)
-                    }
-                    (HttpMethod::Put, ["v1", "preloaded", application]) => {
-                        preload_api::store_batch(process, application, &request.body, now)
-                            .map(|_| HttpResponse::new(204))
-                    }
-                    (HttpMethod::Post, ["v1", "restore_secrets", application]) => {
-                        super::release_secrets::handle_restore(process, application, request, now)
-                    }
-                    (HttpMethod::Post, ["v1", "inherit", application]) => {
-                        inheritance::handle_request(process, application, request, now)
-                    }
-                    (HttpMethod::Post, ["v1", action @ ("rollback" | "restart"), application]) => {
-                        match console_api::redeploy(process, application, action, request, now) {
-                            Ok(version) => {
-                                return process
-                                    .acknowledgements
-                                    .add(id, application, version, now.monotonic);
-                            }
-                            Err(rejection) => Err(rejection),
-                        }
-                    }
-                    _ => handle_peer_request(process, id, parts, request, now)
-                        .map(|bytes| HttpResponse::bytes(200, "application/octet-stream", bytes)),
-                },
-            }
-        }
+        None => handle_cluster_request(process, id, &parts, request, now),
     };
     let error_response =
         |(status, message): DistributionApiRejection| match HttpResponse::error(status, &message) {
@@ -186,10 +92,127 @@ pub(super) fn handle_request(
             ),
             response => response,
         };
-    process.server.respond(id, result.unwrap_or_else(error_response));
+    if let Some(result) = result.transpose() {
+        process.server.respond(id, result.unwrap_or_else(error_response));
+    }
 }
 
-pub fn parse_body<T: DeserializeOwned>(request: &HttpRequest) -> Result<T, DistributionApiRejection> {
+/// Returns the application that the client's deploy key must be allowed to deploy, if the route needs such a key.
+fn deploy_key_scope<'a>(method: HttpMethod, parts: &[&'a str]) -> Option<&'a str> {
+    match (method, parts) {
+        (Post, ["v1", "revoke"]) => Some(CONFIGURATION),
+        (Get, ["v1", "containers", image]) | (Put, ["v1", "index" | "blocks", image, ..]) => {
+            Some(application_of(image).unwrap_or_default())
+        }
+        (
+            Get,
+            [
+                "v1",
+                "terms" | "history" | "index_chunks" | "file_times",
+                application,
+                ..,
+            ],
+        )
+        | (Get, ["v1", "follow" | "application" | "deployed", application, ..])
+        | (Get, ["v1", "activity" | "pages" | "job_output", application, ..])
+        | (Post, ["v1", "request" | "conflicts" | "preload", application, ..])
+        | (Put, ["v1", "preload", application]) => Some(application),
+        _ => None,
+    }
+}
+
+/// Returns `Ok(None)` if the response will be sent later.
+fn handle_deploy_request(
+    process: &mut ImageDistributionProcess,
+    id: HttpConnectionId,
+    application: &str,
+    parts: &[&str],
+    request: &HttpRequest,
+    now: ClockReading,
+) -> DistributionApiResult<Option<HttpResponse>> {
+    let signer = &deploy_api::authorize_request(process, application, request, now)?;
+    let response = match (request.method, parts) {
+        (Get, ["v1", "terms", _]) => Ok(deploy_api::handle_preflight(process, application, signer)),
+        (Get, ["v1", "history", _]) => Ok(HttpResponse::json(&deploy_api::release_history(
+            process,
+            application,
+        ))),
+        (Post, ["v1", "request", _]) => {
+            let source = client_address(process, id, request);
+            release_requests::handle_request(process, application, signer, &source, request, now)
+        }
+        (Post, ["v1", "revoke"]) => {
+            let source = client_address(process, id, request);
+            key_revocation::handle_request(process, signer, &source, request)
+        }
+        (Get, ["v1", "index_chunks", _]) => Ok(deploy_api::handle_index_chunks(process, application)),
+        (Get, ["v1", "file_times", _, name, part]) => {
+            deploy_api::handle_file_times(process, application, name, part)
+        }
+        (Get, ["v1", "containers", image]) => deploy_api::handle_image_summary(process, image),
+        (Put, ["v1", "index", image, offset, length]) => {
+            deploy_api::handle_index_upload(process, [application, image, offset, length], request, now)
+        }
+        (Put, ["v1", "blocks", image]) => deploy_api::handle_block_upload(process, image, request, now),
+        (Post, ["v1", "preload", _, digest]) => {
+            preload_api::handle_query(process, application, digest, signer, request)
+        }
+        (Put, ["v1", "preload", _]) => preload_api::handle_upload(process, application, request, now),
+        (Get, ["v1", "follow", _, version]) => {
+            deploy_api::handle_rollout_status(process, application, version)
+        }
+        (Get, ["v1", "application", _]) => report_api::handle_request(process, application, request, now),
+        (Get, ["v1", "activity", _]) => return activity_api::start(process, id, application).map(|()| None),
+        (Get, ["v1", "pages", _, since]) => activity_api::list_pages(application, since),
+        (Get, ["v1", "job_output", _, job, cursor]) => {
+            job_output::handle_request(process, [application, job, cursor], now)
+        }
+        (Post, ["v1", "conflicts", _]) => checkout_api::find_conflicts(application, request),
+        (Get, ["v1", "deployed", _]) => running_release::describe(process, application),
+        _ => return handle_cluster_request(process, id, parts, request, now),
+    };
+    response.map(Some)
+}
+
+/// Returns `Ok(None)` if the response will be sent later.
+fn handle_cluster_request(
+    process: &mut ImageDistributionProcess,
+    id: HttpConnectionId,
+    parts: &[&str],
+    request: &HttpRequest,
+    now: ClockReading,
+) -> DistributionApiResult<Option<HttpResponse>> {
+    // Reload the cluster keys, because the peer may sign with a key that was just added.
+    let _ = process.keys.reload();
+    if let Err(rejection) = cluster_auth::authenticate(process.keys.all(), request, now) {
+        return Ok(Some(rejection));
+    }
+    let response = match (request.method, parts) {
+        (Get, ["v1", "releases", application]) => Ok(console_api::list_releases(process, application)),
+        (Get, ["v1", "waits", application]) => activity_api::describe_waits(application),
+        (Get, ["v1", "page_list", application, since]) => activity_api::list_pages(application, since),
+        (Put, ["v1", "preloaded", application]) => {
+            preload_api::store_batch(process, application, &request.body, now).map(|_| HttpResponse::new(204))
+        }
+        (Post, ["v1", "restore_secrets", application]) => {
+            super::release_secrets::handle_restore(process, application, request, now)
+        }
+        (Post, ["v1", "inherit", application]) => {
+            inheritance::handle_request(process, application, request, now)
+        }
+        (Post, ["v1", action @ ("rollback" | "restart"), application]) => {
+            let version = console_api::redeploy(process, application, action, request, now)?;
+            let acknowledgements = &mut process.acknowledgements;
+            acknowledgements.add(id, application, version, now.monotonic);
+            return Ok(None);
+        }
+        _ => handle_peer_request(process, id, parts, request, now)
+            .map(|bytes| HttpResponse::bytes(200, "application/octet-stream", bytes)),
+    };
+    response.map(Some)
+}
+
+pub fn parse_body<T: DeserializeOwned>(request: &HttpRequest) -> DistributionApiResult<T> {
     serde_json::from_slice(&request.body).map_err(|e| (400, format!("invalid JSON request body: {e}")))
 }
 
@@ -209,7 +232,7 @@ fn handle_peer_request(
     parts: &[&str],
     request: &HttpRequest,
     now: ClockReading,
-) -> Result<Vec<u8>, DistributionApiRejection> {
+) -> DistributionApiResult<Vec<u8>> {
     let not_found = || {
         (
             404,
@@ -217,7 +240,7 @@ fn handle_peer_request(
         )
     };
     let payload = match (request.method, parts) {
-        (HttpMethod::Post, ["v1", route @ ("blocks" | "far"), image]) => {
+        (Post, ["v1", route @ ("blocks" | "far"), image]) => {
             let blocks = serve_blocks(process, (id, *route == "far"), image, &request.body, now)?;
             let blocks = blocks.ok_or_else(not_found)?;
             if request.headers.get(compression::ACCEPT_HEADER).is_none() {
@@ -225,7 +248,7 @@ fn handle_peer_request(
             }
             return Ok(compression::compress(blocks, compression::PEER_LEVEL));
         }
-        (HttpMethod::Get, ["v1", "index", image]) => {
+        (Get, ["v1", "index", image]) => {
             let indexes = &process.store.indexes;
             let image = process.store.image_reference(image).ok_or_else(not_found)?;
             if indexes.size(&image.name) > LARGE_INDEX_BYTES as u64 {
@@ -242,7 +265,7 @@ fn handle_peer_request(
                 .map(String::into_bytes)
                 .ok_or_else(not_found);
         }
-        (HttpMethod::Post, ["v1", "news"]) => {
+        (Post, ["v1", "news"]) => {
             let announcement = serde_json::from_slice(&request.body);
             process.exchange.receive_announcement(announcement.map_err(|e| {
                 (
@@ -255,11 +278,11 @@ fn handle_peer_request(
             })?);
             serde_json::to_vec(process.exchange.local_announcement()).ok()
         }
-        (HttpMethod::Get, ["v1", "version", application, version]) => {
+        (Get, ["v1", "version", application, version]) => {
             let release = process.store.releases.get(&format!("{application}/{version}"));
             release.map(|release| release.text.clone().into_bytes())
         }
-        (HttpMethod::Get, ["v1", "welcome"]) => {
+        (Get, ["v1", "welcome"]) => {
             // The new node keeps its copy, so the copy must include an edit that was made a moment ago.
             process.reload_rules_and_keys();
             let welcome = ClusterJoinSettings {
@@ -286,7 +309,7 @@ fn serve_blocks(
     image: &str,
     requested: &[u8],
     now: ClockReading,
-) -> Result<Option<Vec<u8>>, DistributionApiRejection> {
+) -> DistributionApiResult<Option<Vec<u8>>> {
     let server = &process.server;
     process
         .active_block_responses

@@ -3,8 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use cluster::ClockReading;
-use cluster::http::{HttpRequest, HttpResponse};
+use cluster::http::HttpResponse;
 use common::application::process::{
     DeployedApplication, RULES_VARIABLE, ReleaseProcess, ReleaseProcessKind, ReleaseProcesses,
 };
@@ -19,7 +18,7 @@ use verwalter_model::distribution::{release_rules, version};
 
 use super::deploy_api::RequestedParts;
 use super::report_api;
-use crate::distribution::process::routes::DistributionApiRejection;
+use crate::distribution::process::routes::DistributionApiResult;
 use crate::distribution::process::{ImageDistributionProcess, deploy_api, reports};
 use crate::distribution::volume_rules::{detached, needs_container_file, processes_with_volumes, volumes_of};
 
@@ -64,13 +63,7 @@ pub fn active_releases<'a>(
 }
 
 /// Responds with status 503 if another node or a later request may succeed.
-pub fn describe(
-    process: &mut ImageDistributionProcess,
-    application: &str,
-    request: &HttpRequest,
-    now: ClockReading,
-) -> Result<HttpResponse, DistributionApiRejection> {
-    deploy_api::authorize_request(process, application, request, now)?;
+pub fn describe(process: &mut ImageDistributionProcess, application: &str) -> DistributionApiResult {
     report_api::require_sandbox(process, application)?;
     process.applications.refresh();
     if let Some(reason) = &process.inputs.no_leader_reason {
@@ -130,7 +123,7 @@ fn has_unknown_volumes(release: &SignedReleaseManifest) -> bool {
 pub fn check_container_files(
     process: &mut ImageDistributionProcess,
     release: &SignedReleaseManifest,
-) -> Result<RequestedParts, DistributionApiRejection> {
+) -> DistributionApiResult<RequestedParts> {
     let mut requested = RequestedParts::new();
     let active = active_releases(process, &release.manifest.application).unwrap_or_default();
     if !has_unknown_volumes(release) || active.into_iter().all(omits_volumes) {
@@ -180,7 +173,7 @@ pub fn check_volumes(
     process: &ImageDistributionProcess,
     release: &SignedReleaseManifest,
     inspected: Option<&ReleaseProcesses>,
-) -> Result<(), DistributionApiRejection> {
+) -> DistributionApiResult<()> {
     let (manifest, application) = (&release.manifest, &release.manifest.application);
     let is_first = process.store.releases.for_application(application).is_empty()
         && !process.inputs.rollouts.contains_key(application);
@@ -268,10 +261,7 @@ fn describe_return(attached: &[String]) -> String {
 }
 
 /// Fails if a rollback returns to `attached` volumes without a confirmation.
-fn check_attached_volumes(
-    release: &SignedReleaseManifest,
-    attached: &[String],
-) -> Result<(), DistributionApiRejection> {
+fn check_attached_volumes(release: &SignedReleaseManifest, attached: &[String]) -> DistributionApiResult<()> {
     let manifest = &release.manifest;
     let is_confirmed = |name: &String| manifest.detached_volumes.iter().any(|names| names.contains(name));
     if attached.iter().all(is_confirmed) {
