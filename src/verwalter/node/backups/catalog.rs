@@ -88,6 +88,28 @@ pub(super) fn tag_values<'a>(tags: &'a [String], name: &'a str) -> impl Iterator
         .filter_map(move |tag| tag.strip_prefix(name)?.strip_prefix('='))
 }
 
+pub(super) fn release_tags(release: &DataRelease) -> Vec<String> {
+    let mut tags = vec![format!("release={}", release.version)];
+    tags.extend(release.commit.iter().map(|commit| format!("commit={commit}")));
+    tags.extend(release.is_migrating.then(|| "migrating=true".into()));
+    let stores = release.data_stores.iter();
+    tags.extend(stores.map(|(service, version)| format!("data-store={service}:{version}")));
+    tags
+}
+
+pub(super) fn release_from_tags(tags: &[String]) -> Option<DataRelease> {
+    let text = |name| tag_values(tags, name).next().map(String::from);
+    let stores = tag_values(tags, "data-store").filter_map(|tag| tag.split_once(':'));
+    Some(DataRelease {
+        version: text("release")?,
+        commit: text("commit"),
+        data_stores: stores
+            .map(|(service, version)| (service.into(), version.into()))
+            .collect(),
+        is_migrating: text("migrating").is_some(),
+    })
+}
+
 /// Passes the destination and the JSON listing of each existing repository to `add`. Returns the errors.
 pub(super) fn list_snapshots(
     repositories: &[ResticRepository],
@@ -176,17 +198,11 @@ impl VolumeBackup {
             format!("pause-ms={}", self.pause_ms),
             format!("bytes={}", self.bytes),
             format!("generation={}", self.generation),
-            format!("release={}", self.release),
             format!("architecture={}", self.architecture),
         ];
         tags.extend(self.sequence.map(|number| format!("sequence={number}")));
-        tags.extend(self.commit.iter().map(|commit| format!("commit={commit}")));
-        if self.is_migrating {
-            tags.push("migrating=true".into());
-        }
+        tags.extend(release_tags(&self.data_release()));
         tags.extend(self.volumes.iter().map(|name| format!("volume={name}")));
-        let stores = self.data_stores.iter();
-        tags.extend(stores.map(|(service, version)| format!("data-store={service}:{version}")));
         for (name, map) in [("uid-map", &self.uid_map), ("gid-map", &self.gid_map)] {
             tags.extend(
                 map.iter()
@@ -217,6 +233,7 @@ impl VolumeBackup {
                 count: ids.next()?,
             })
         };
+        let release = release_from_tags(tags)?;
         Some(VolumeBackup {
             id: text("id")?,
             time: UnixTime::from_millis(number("time")?),
@@ -225,13 +242,10 @@ impl VolumeBackup {
             bytes: number("bytes")?,
             generation: number("generation")?,
             sequence: number("sequence"),
-            release: text("release")?,
-            commit: text("commit"),
-            data_stores: values("data-store")
-                .filter_map(|tag| tag.split_once(':'))
-                .map(|(service, version)| (service.into(), version.into()))
-                .collect(),
-            is_migrating: text("migrating").is_some(),
+            release: release.version,
+            commit: release.commit,
+            data_stores: release.data_stores,
+            is_migrating: release.is_migrating,
             architecture: text("architecture")?,
             volumes: values("volume").map(String::from).collect(),
             uid_map: values("uid-map").map(mapping).collect::<Option<_>>()?,

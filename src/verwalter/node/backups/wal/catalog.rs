@@ -10,7 +10,7 @@ use sys::calendar::UtcDateTime;
 use sys::time::UnixTime;
 use verwalter_model::application::data::DataRelease;
 
-use crate::backups::catalog::{BackupCatalog, ResticSnapshot, VolumeBackup, tag_values};
+use crate::backups::catalog::{BackupCatalog, ResticSnapshot, VolumeBackup, release_from_tags, release_tags, tag_values};
 
 /// The place of a backup in a chain.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -97,19 +97,8 @@ impl LogBatch {
             format!("first={}", self.first),
             format!("end={}", self.end),
             format!("time={}", self.time.as_millis()),
-            format!("release={}", self.release.version),
         ];
-        tags.extend(
-            self.release
-                .commit
-                .iter()
-                .map(|commit| format!("commit={commit}")),
-        );
-        if self.release.is_migrating {
-            tags.push("migrating=true".into());
-        }
-        let stores = self.release.data_stores.iter();
-        tags.extend(stores.map(|(service, version)| format!("data-store={service}:{version}")));
+        tags.extend(release_tags(&self.release));
         // restic splits a tag at each comma.
         tags.into_iter().map(|tag| tag.replace(',', "_")).collect()
     }
@@ -117,21 +106,13 @@ impl LogBatch {
     fn from_tags(tags: &[String]) -> Option<LogBatch> {
         let text = |name| tag_values(tags, name).next().map(String::from);
         let number = |name| text(name)?.parse::<u64>().ok();
-        let stores = tag_values(tags, "data-store").filter_map(|tag| tag.split_once(':'));
         let first = number("first")?;
         Some(LogBatch {
             chain: text("chain")?,
             first,
             end: number("end").filter(|end| *end > first)?,
             time: UnixTime::from_millis(number("time")?),
-            release: DataRelease {
-                version: text("release")?,
-                commit: text("commit"),
-                data_stores: stores
-                    .map(|(service, version)| (service.into(), version.into()))
-                    .collect(),
-                is_migrating: text("migrating").is_some(),
-            },
+            release: release_from_tags(tags)?,
         })
     }
 }
