@@ -8,6 +8,7 @@ pub mod command_line;
 pub mod data_store;
 pub mod deploy_arguments;
 pub mod job_schedule;
+pub mod origin;
 pub mod process;
 pub mod pulled_images;
 pub mod replicas;

@@ -5,7 +5,7 @@ use std::io::Read;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use serde_json::{Map, Value};
+use common::application::origin::ReleaseOrigin;
 use sys::path::ConfinedRootDir;
 use vagga_project::config::VaggaProject;
 use vagga_project::container::repository::git::read_only_git;
@@ -63,8 +63,7 @@ fn submodules(project: &VaggaProject, dir: &Path, options: &[&str]) -> Vec<PathB
     paths.map(|path| dir.join(OsStr::from_bytes(path))).collect()
 }
 
-/// Returns the release variables that describe the commit and the deploying user.
-pub fn checkout_variables(project: &VaggaProject) -> Map<String, Value> {
+pub fn release_origin(project: &VaggaProject) -> ReleaseOrigin {
     let text = |arguments: &[&str]| {
         Some(
             String::from_utf8_lossy(&git(project, arguments)?)
@@ -72,24 +71,24 @@ pub fn checkout_variables(project: &VaggaProject) -> Map<String, Value> {
                 .to_owned(),
         )
     };
-    let mut variables = Map::new();
-    if let Some(commit) = text(&["rev-parse", "--verify", "--quiet", "HEAD"]) {
+    let log = |format| {
+        let value = text(&["log", "-1", "--no-show-signature", format]).unwrap_or_default();
+        let value = value.chars().filter(|c| !c.is_control()).take(MAX_SUBJECT_CHARS);
+        Some(String::from_iter(value))
+    };
+    let mut origin = ReleaseOrigin {
+        commit: text(&["rev-parse", "--verify", "--quiet", "HEAD"]),
+        author: text(&["config", "user.name"]).or_else(|| std::env::var("USER").ok()),
+        ..ReleaseOrigin::default()
+    };
+    if origin.commit.is_some() {
         let changes = text(&["status", "--porcelain", "--untracked-files=no", "."]);
-        variables.insert("commit".into(), commit.into());
-        for (name, format) in [
-            ("commit_subject", "--format=%s"),
-            ("commit_author", "--format=%an"),
-            ("commit_time", "--format=%ct"),
-        ] {
-            let value = text(&["log", "-1", "--no-show-signature", format]).unwrap_or_default();
-            let value = value.chars().filter(|c| !c.is_control()).take(MAX_SUBJECT_CHARS);
-            variables.insert(name.into(), String::from_iter(value).into());
-        }
-        variables.insert("dirty".into(), (changes.as_deref() != Some("")).into());
+        origin.is_dirty = changes.as_deref() != Some("");
+        origin.commit_subject = log("--format=%s");
+        origin.commit_author = log("--format=%an");
+        origin.commit_time = log("--format=%ct");
     }
-    let author = text(&["config", "user.name"]).or_else(|| std::env::var("USER").ok());
-    variables.extend(author.map(|author| ("author".into(), author.into())));
-    variables
+    origin
 }
 
 /// The cluster reports the commit, and git must not take it for an option.

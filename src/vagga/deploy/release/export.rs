@@ -25,7 +25,7 @@ use vagga_project::storage::{ContainerImage, ProjectStorage};
 use super::build_inputs::ReleaseBuildInputs;
 use super::export_image::ReleaseImageExport;
 use crate::deploy_file::{ApplicationDeployFile, RollbackOnErrors};
-use crate::facts::git::checkout_variables;
+use crate::facts::git::release_origin;
 use crate::lithos::export_cache::CachedImageExport;
 use crate::lithos::merge_notes;
 use crate::migrate::FORMAT_VARIABLE;
@@ -227,7 +227,7 @@ impl ApplicationReleaseExport<'_> {
             log::warn!("{note}");
         }
         process::validate(&released).map_err(VaggaError::new)?;
-        let mut variables = checkout_variables(project);
+        let mut variables = release_origin(project).encode();
         variables.insert(PROCESSES_VARIABLE.into(), json!(released));
         variables.insert(FORMAT_VARIABLE.0.into(), FORMAT_VARIABLE.1.into());
         if !mount_kinds.is_empty() {

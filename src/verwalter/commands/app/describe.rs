@@ -10,9 +10,7 @@ use common::image::architecture::HOST_ARCHITECTURE;
 use common::secrets::SecretFingerprints;
 use sys::deadline;
 use sys::time::MonotonicTime;
-use verwalter_model::distribution::manifest::ReleaseManifest;
 use verwalter_model::distribution::messages::{ApplicationReleaseHistory, DeployPreflightResponse};
-use verwalter_model::distribution::release::AUTHOR_VARIABLE;
 use verwalter_model::remote::{decode_response, explain_unreachable_node};
 use verwalter_model::secrets_key;
 
@@ -39,24 +37,21 @@ pub fn fetch(target: &ApplicationTarget, includes_files: bool) -> Result<Applica
     if let Some(version) = &deployed.version {
         let history = fetch_history(target, client, version)?;
         deployed.pulled_images = history.running_images();
-        // A restart or a rollback has no `author`, so the oldest release of the commit provides the values.
-        let text =
-            |release: &ReleaseManifest, name: &str| release.variables.get(name)?.as_str().map(String::from);
         let releases = history.releases.iter().rev();
         let running = releases.clone().find(|release| release.version == *version);
-        deployed.build_context = running.and_then(|release| text(release, BUILD_CONTEXT_VARIABLE));
-        let same_commit = releases.filter(|release| text(release, "commit") == deployed.commit);
-        let find = |name| same_commit.clone().find_map(|release| text(release, name));
-        [
-            deployed.commit_subject,
-            deployed.commit_author,
-            deployed.deployed_by,
-        ] = ["commit_subject", "commit_author", AUTHOR_VARIABLE].map(find);
+        let context = running.and_then(|release| release.variables.get(BUILD_CONTEXT_VARIABLE)?.as_str());
+        deployed.build_context = context.map(String::from);
+        // A restart or a rollback has no `author`, so the oldest release of the commit provides the values.
+        let same_commit =
+            Vec::from_iter(releases.filter(|release| release.origin().commit == deployed.commit));
+        let origins = || same_commit.iter().map(|release| release.origin());
+        deployed.commit_subject = origins().find_map(|origin| origin.commit_subject);
+        deployed.commit_author = origins().find_map(|origin| origin.commit_author);
+        deployed.deployed_by = origins().find_map(|origin| origin.author);
         // A commit is not newer than its first release, so an unrecorded time cannot let an older checkout pass.
-        let first_signed = same_commit.clone().map(|release| release.signed_at_secs).min();
-        deployed.commit_time = find("commit_time")
-            .and_then(|text| text.parse().ok())
-            .or(first_signed);
+        let first_signed = same_commit.iter().map(|release| release.signed_at_secs).min();
+        let recorded = origins().find_map(|origin| origin.commit_time);
+        deployed.commit_time = recorded.and_then(|text| text.parse().ok()).or(first_signed);
         if includes_files {
             let view = target.query_files(client, TIMEOUT)?;
             add_instance_files(&mut deployed, &view);

@@ -7,6 +7,7 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
+use common::application::origin::{COMMIT_AUTHOR_VARIABLE, COMMIT_SUBJECT_VARIABLE};
 use common::application::process::{PROCESSES_VARIABLE, RULES_VARIABLE};
 use common::cli::output::print_stderr;
 use common::image::BASE_IMAGE_LINK;
@@ -399,7 +400,7 @@ impl ScannedReleaseFiles {
 
 /// Replaces the characters that a deploy key may not use. A comma is replaced too, because a colon must not follow it.
 fn restrict_commit_description(variables: &mut Map<String, Value>) {
-    for name in ["commit_subject", "commit_author"] {
+    for name in [COMMIT_SUBJECT_VARIABLE, COMMIT_AUTHOR_VARIABLE] {
         if let Some(Value::String(text)) = variables.get_mut(name) {
             *text = text.replace(|c| !is_shell_safe(c) || c == ',', "_");
         }
@@ -427,11 +428,7 @@ fn with_base_link(layout: &ImageBlockLayout, path: &Path, base_image: &str) -> I
 /// Replaces the `image` of each process, which is a key in the release file, with the fields that `names` has
 /// for that key: the names of the image and of its base image.
 fn replace_image_keys(variables: &mut Map<String, Value>, names: &BTreeMap<&str, Map<String, Value>>) {
-    let processes = variables
-        .get_mut(PROCESSES_VARIABLE)
-        .and_then(Value::as_object_mut);
-    let processes = processes.into_iter().flat_map(Map::values_mut);
-    for process in processes.filter_map(Value::as_object_mut) {
+    for process in variable_sets::processes_mut(variables) {
         if let Some(fields) = process
             .get("image")
             .and_then(|key| names.get(key.as_str()?))

@@ -4,11 +4,12 @@
 
 use std::collections::BTreeMap;
 
-use common::application::process::{PROCESSES_VARIABLE, ReleaseProcesses};
+use common::application::process::ReleaseProcesses;
 use serde_json::{Map, Value};
 
 use super::input::ApplicationSettings;
 use super::sites::whole_domains;
+use super::variable_sets::processes_mut;
 
 /// Checks the settings of the application `name` that a copy must have or must not have.
 pub fn validate(name: &str, settings: &ApplicationSettings) -> Result<(), String> {
@@ -106,14 +107,7 @@ pub fn eviction_error(name: &str, node: &str) -> String {
 
 /// Leaves one instance of each service, and no schedule, in the variables of a release.
 pub fn reduce(variables: &mut Map<String, Value>) {
-    let processes = variables
-        .get_mut(PROCESSES_VARIABLE)
-        .and_then(Value::as_object_mut);
-    for process in processes
-        .into_iter()
-        .flat_map(Map::values_mut)
-        .filter_map(Value::as_object_mut)
-    {
+    for process in processes_mut(variables) {
         for key in ["schedule", "time_zone"] {
             process.remove(key);
         }

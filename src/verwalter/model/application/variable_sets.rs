@@ -159,6 +159,15 @@ pub fn check_known_fields(variables: &Map<String, Value>, decoded: &ReleaseProce
     Ok(())
 }
 
+/// Returns the entries of the variable `processes`, including the fields that this version does not know.
+pub fn processes_mut(variables: &mut Map<String, Value>) -> impl Iterator<Item = &mut Map<String, Value>> {
+    let processes = variables
+        .get_mut(PROCESSES_VARIABLE)
+        .and_then(Value::as_object_mut);
+    let processes = processes.into_iter().flat_map(Map::values_mut);
+    processes.filter_map(Value::as_object_mut)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -10,6 +10,7 @@
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 
+use common::application::origin::ReleaseOrigin;
 use common::application::process::ReleaseProcesses;
 use common::image::description::SHORT_ID_LEN;
 use common::image::layout::block_digest;
@@ -101,6 +102,10 @@ impl ReleaseManifest {
 
     pub fn release(&self) -> Release {
         Release::decode(&self.variables)
+    }
+
+    pub fn origin(&self) -> ReleaseOrigin {
+        ReleaseOrigin::decode(&self.variables)
     }
 
     pub fn signed_at(&self) -> UnixTime {

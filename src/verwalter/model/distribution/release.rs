@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use common::application::process::PROCESSES_VARIABLE;
+use common::application::origin::AUTHOR_VARIABLE;
 use serde_derive::Deserialize;
 use serde_json::{Map, Value, json};
 
-pub const AUTHOR_VARIABLE: &str = "author";
+use crate::application::variable_sets::processes_mut;
+
 pub(super) const ROLLBACK_MARKER: &str = "rollback_of";
 pub(super) const RESTART_MARKER: &str = "restart_of";
 pub(super) const STOPPED_MARKER: &str = "stopped_services";
@@ -169,11 +170,7 @@ pub fn repeatable_variables(original: &Map<String, Value>) -> Map<String, Value>
     ] {
         variables.remove(name);
     }
-    let processes = variables
-        .get_mut(PROCESSES_VARIABLE)
-        .and_then(Value::as_object_mut);
-    let processes = processes.into_iter().flat_map(Map::values_mut);
-    for process in processes.filter_map(Value::as_object_mut) {
+    for process in processes_mut(&mut variables) {
         process.remove("restart");
     }
     variables

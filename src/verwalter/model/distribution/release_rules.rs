@@ -1,5 +1,6 @@
 //! The rules for a release with the variable `processes`, which describes a whole application.
 
+use common::application::origin::{AUTHOR_VARIABLE, DIRTY_VARIABLE};
 use common::application::process::{
     self, MOUNT_KINDS_VARIABLE, MountKinds, PROCESSES_VARIABLE, ROLLBACK_ON_ERRORS_VARIABLE,
     ReleaseProcessKind, ReleaseProcesses,
@@ -13,12 +14,10 @@ use crate::application::input::ApplicationSettings;
 use crate::application::variable_sets::{self, VARIABLE_SETS_KEY};
 use crate::distribution::manifest::{ReleaseManifest, SignedReleaseManifest, is_version_name};
 use crate::distribution::release::{
-    AUTHOR_VARIABLE, AWAITS_DATA_MARKER, CANCEL_JOB_MARKER, CANCEL_MARKER, DOWNGRADE_MARKER,
-    REPLACED_SECRETS_VARIABLE, RESTART_MARKER, ROLLBACK_MARKER, SKIP_BACKUP_MARKER, SKIP_JOBS_MARKER,
-    STOPPED_MARKER,
+    AWAITS_DATA_MARKER, CANCEL_JOB_MARKER, CANCEL_MARKER, DOWNGRADE_MARKER, REPLACED_SECRETS_VARIABLE,
+    RESTART_MARKER, ROLLBACK_MARKER, SKIP_BACKUP_MARKER, SKIP_JOBS_MARKER, STOPPED_MARKER,
 };
 
-const DIRTY_VARIABLE: &str = "dirty";
 const MAX_AUTHOR_BYTES: usize = 256;
 
 /// The variables that [`decode_processes`] validates by type. The built-in templates never pass them to a

@@ -10,7 +10,9 @@ use sys::calendar::UtcDateTime;
 use sys::time::UnixTime;
 use verwalter_model::application::data::DataRelease;
 
-use crate::backups::catalog::{BackupCatalog, ResticSnapshot, VolumeBackup, release_from_tags, release_tags, tag_values};
+use crate::backups::catalog::{
+    BackupCatalog, ResticSnapshot, VolumeBackup, release_from_tags, release_tags, tag_values,
+};
 
 /// The place of a backup in a chain.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

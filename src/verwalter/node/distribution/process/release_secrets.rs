@@ -42,10 +42,8 @@ pub fn for_rollback(
         return Ok(SecretDifferences::default());
     };
     let differences = rule.apply(rollback, None)?;
-    let commit = rollback
-        .variables
-        .get("commit")
-        .and_then(|commit| commit.as_str());
+    let commit = rollback.origin().commit;
+    let commit = commit.as_deref();
     if !differences.built_passwords.is_empty() {
         return Err(format!(
             "nothing was changed, because an image of {} has an earlier value of {}, which the database no longer accepts; \

@@ -199,7 +199,7 @@ pub fn describe_release(
     status: &ApplicationStatus,
 ) -> ApplicationReportRelease {
     let manifest = &release.manifest;
-    let text = |name: &str| manifest.variables.get(name)?.as_str().map(String::from);
+    let origin = manifest.origin();
     let outcome = status.results.get(&manifest.version);
     let Release {
         kind,
@@ -213,10 +213,10 @@ pub fn describe_release(
             .amended_version()
             .map(|_| restarted.map(|(name, _)| name.clone()).collect()),
         version: manifest.version.clone(),
-        commit: text("commit"),
-        commit_subject: text("commit_subject"),
-        dirty: manifest.variables.get("dirty") == Some(&Value::Bool(true)),
-        author: text("author"),
+        commit: origin.commit,
+        commit_subject: origin.commit_subject,
+        dirty: origin.is_dirty,
+        author: origin.author,
         key: reports::signer_name(&process.rules, release).into(),
         time: manifest.signed_at(),
         result: outcome.map(|outcome| outcome.result),

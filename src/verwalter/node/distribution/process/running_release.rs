@@ -94,12 +94,12 @@ pub fn describe(process: &mut ImageDistributionProcess, application: &str) -> Di
         .map_err(|reason| (503, reason))?
         .first()
     {
-        let variables = &release.manifest.variables;
-        let text = |name| variables.get(name)?.as_str().map(String::from);
+        let origin = release.manifest.origin();
+        let rules = release.manifest.variables.get(RULES_VARIABLE);
         deployed.version = Some(release.manifest.version.clone());
-        deployed.rules = text(RULES_VARIABLE);
-        deployed.commit = text("commit");
-        deployed.is_dirty = variables.get("dirty").is_some_and(|dirty| dirty == true);
+        deployed.rules = rules.and_then(|rules| rules.as_str()).map(String::from);
+        deployed.commit = origin.commit;
+        deployed.is_dirty = origin.is_dirty;
         deployed.mount_kinds = release_rules::mount_kinds(&release.manifest);
         deployed.processes =
             processes_with_volumes(release, &process.store).map_err(|reason| (503, reason))?;

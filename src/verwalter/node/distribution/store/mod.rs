@@ -486,13 +486,7 @@ impl ImageStore {
     ///
     /// Fails if this node cannot store the image.
     pub fn missing_blocks(&self, name: &str) -> Result<Option<Vec<usize>>, String> {
-        let image = self.images.get(name).ok_or_else(|| {
-            format!(
-                "cannot continue the upload of image {name}: this node no longer has its \
-                release, which was probably cleaned up as an old version; deploy again to send the release \
-                again"
-            )
-        })?;
+        let image = self.images.get(name).ok_or_else(|| forgotten_image(name))?;
         match (&image.state, &image.failure) {
             (ImageDownloadPhase::Complete, _) => Ok(Some(Vec::new())),
             (ImageDownloadPhase::Assembling(assembly), _) => {
@@ -508,13 +502,7 @@ impl ImageStore {
     ///
     /// Fails if the image is unknown or cannot be written to disk.
     pub fn write_blocks(&mut self, name: &str, body: &[u8], now: MonotonicTime) -> Result<bool, String> {
-        let image = self.images.get_mut(name).ok_or_else(|| {
-            format!(
-                "cannot continue the upload of image {name}: this node no longer has its \
-                release, which was probably cleaned up as an old version; deploy again to send the release \
-                again"
-            )
-        })?;
+        let image = self.images.get_mut(name).ok_or_else(|| forgotten_image(name))?;
         let assembly = match (&mut image.state, &image.failure) {
             (ImageDownloadPhase::Assembling(assembly), _) if assembly.awaits_blocks() => assembly,
             (ImageDownloadPhase::NotStarted, Some((error, _))) => return Err(error.clone()),
@@ -688,4 +676,11 @@ pub fn load_state<T: DeserializeOwned + Default>(file: &Path) -> T {
 pub fn save_state(file: &Path, value: &impl Serialize) -> Result<(), String> {
     let text = serde_json::to_vec(value).map_err(|e| e.to_string())?;
     replace(file, &text, 0o600).map_err(|e| format!("cannot write {}: {e}", file.display()))
+}
+
+fn forgotten_image(name: &str) -> String {
+    format!(
+        "cannot continue the upload of image {name}: this node no longer has its release, which was probably \
+         cleaned up as an old version; deploy again to send the release again"
+    )
 }
