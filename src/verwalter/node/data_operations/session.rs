@@ -26,6 +26,8 @@ use crate::schedule_store::disk;
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 /// This leaves time to renew an operation's lease with the next leader.
 const ACTION_TIMEOUT: Duration = Duration::from_secs(10);
+/// After a boot, the services respond several seconds before there is a leader.
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Covers the transfer of the parent's images to a leader that lacks them.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(120);
@@ -149,9 +151,11 @@ impl DataSession {
 
     /// Returns once a majority of the nodes has stored the action's effect.
     pub fn send_action(&self, action: &str, argument: &str, value: &str) -> Result<(), String> {
-        let (mut client, status) = connect(&self.cluster_key)?;
-        let leader = status.leader_address(LOCAL_DAEMON);
-        let leader = leader.ok_or("the cluster has no leader; see `verwalter status`")?;
+        let (mut client, leader) = deadline::wait_for(ELECTION_TIMEOUT, POLL_INTERVAL, || {
+            let (client, status) = connect(&self.cluster_key)?;
+            Ok::<_, String>(status.leader_address(LOCAL_DAEMON).map(|leader| (client, leader)))
+        })?
+        .ok_or("the cluster has no leader; see `verwalter status`")?;
         let body = json!({"button": {"role": self.directory.application, "action": action, argument: value}});
         client
             .post(leader, "/v1/wait_action", &body)

@@ -60,7 +60,9 @@ pub fn unpack<'a>(
         let usable = || staging.require_space(0, reserve);
         let before = usable()?;
         let mut progress = progress(|| {
+            // Other programs write to this disk too.
             let written = before.saturating_sub(usable().unwrap_or(before));
+            let written = if bytes == 0 { written } else { written.min(bytes) };
             format!("unpacked about {} of {amount}", units::size(written))
         });
         let mut check = || usable().and_then(|_| check()).and_then(|()| progress());
