@@ -13,7 +13,7 @@ use crate::application::data::short_commit;
 /// The exit code of a restore whose image was built with a replaced secret.
 pub const EXIT_OUTDATED_IMAGE: i32 = 4;
 
-pub const PASSWORD_HINT: &str = "give the database the password of the deploy file, for example with `ALTER USER` through `vagga exec`, and deploy again";
+pub const PASSWORD_HINT: &str = "give the database the password of the deploy file, for example with `ALTER USER` through `vagga exec`, and deploy with `--accept new-password:SERVICE`";
 
 /// The name of each secret, with its fingerprint as the release spells it.
 pub type SecretIdentities = BTreeSet<(String, String)>;
