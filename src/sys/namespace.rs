@@ -4,9 +4,10 @@ use std::fmt;
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Write};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use crate::process::{self, ChildProcess, ChildWaitOptions, ChildWaitStatus, NamespaceFlags};
+use crate::process::{self, ChildProcess, ChildWaitStatus, HelperProcess, NamespaceFlags};
 
 /// Maximum amount of error output that is read from `newuidmap` and `newgidmap`.
 const MAX_HELPER_OUTPUT_BYTES: u64 = 4096;
@@ -78,6 +79,12 @@ impl UserNamespaceIdMap {
         UserNamespaceIdMap(lines)
     }
 
+    /// Reads the UID and GID maps of `process`, which is a PID or `self`.
+    pub fn read_both(process: impl fmt::Display) -> io::Result<[UserNamespaceIdMap; 2]> {
+        let read = |name| Self::parse(&std::fs::read_to_string(format!("/proc/{process}/{name}"))?);
+        Ok([read("uid_map")?, read("gid_map")?])
+    }
+
     /// Parses the format of `/proc/PID/uid_map`. Fails with `InvalidData` and the number of the invalid line.
     pub fn parse(text: &str) -> io::Result<UserNamespaceIdMap> {
         let mut map = Vec::new();
@@ -146,6 +153,30 @@ pub enum IdMapWriteMethod {
     /// Only the caller's own UID and GID are mapped. This needs no privileges, but setgroups(2) must be
     /// denied first.
     SingleId,
+}
+
+/// Opens the namespace `name`, such as `net`, of `process`, which is a PID or `self`.
+pub fn open(process: impl fmt::Display, name: &str) -> io::Result<OwnedFd> {
+    Ok(File::open(format!("/proc/{process}/ns/{name}"))?.into())
+}
+
+/// Returns whether `ns` is the namespace `name` of this process.
+pub fn is_current(ns: BorrowedFd<'_>, name: &str) -> io::Result<bool> {
+    Ok(crate::at::fstat(ns)?.ino == std::fs::metadata(format!("/proc/self/ns/{name}"))?.ino())
+}
+
+/// Forks a helper into `namespaces`, where it calls `configure`. [`HelperProcess::receive`] then returns the
+/// helper's namespaces with the given `names`, which live as long as these descriptors.
+pub fn create(
+    namespaces: NamespaceFlags,
+    names: &[&str],
+    configure: impl FnOnce() -> io::Result<()>,
+) -> io::Result<HelperProcess> {
+    HelperProcess::start(namespaces, |parent| {
+        configure()?;
+        let opened: io::Result<Vec<_>> = names.iter().map(|name| open("self", name)).collect();
+        parent.send(&Vec::from_iter(opened?.iter().map(AsFd::as_fd)))
+    })
 }
 
 /// Moves this process into new namespaces (unshare(2)).
@@ -248,15 +279,15 @@ fn start_helper(
 }
 
 fn finish_helper(program: &Path, child: &ChildProcess, messages: &str) -> io::Result<()> {
-    match process::wait(Some(child.pid), ChildWaitOptions::default())? {
-        Some((_, ChildWaitStatus::Exited(0))) => Ok(()),
-        other => {
+    match child.wait()? {
+        ChildWaitStatus::Exited(0) => Ok(()),
+        status => {
             let messages: Vec<&str> = messages
                 .lines()
                 .map(str::trim)
                 .filter(|line| !line.is_empty())
                 .collect();
-            let code = other.map_or(0, |(_, status)| status.exit_code());
+            let code = status.exit_code();
             Err(io::Error::other(format!(
                 "{} failed (status {code}): {}",
                 program.display(),

@@ -43,6 +43,15 @@ pub struct ChildWaitOptions {
     pub continued: bool,
 }
 
+impl ChildWaitOptions {
+    /// Reports only the children that have already exited.
+    pub const NONBLOCKING: ChildWaitOptions = ChildWaitOptions {
+        nohang: true,
+        stopped: false,
+        continued: false,
+    };
+}
+
 /// Waits for the child `pid`, or for any child if `pid` is `None`, and reaps it if it has exited. Returns
 /// `Ok(None)` only with `nohang`.
 ///
@@ -90,11 +99,9 @@ pub fn wait(pid: Option<i32>, options: ChildWaitOptions) -> io::Result<Option<(i
 
 /// Reaps the child `pid`, checking it every `interval`. After `timeout`, kills and reaps it, and returns `None`.
 pub fn wait_or_kill(pid: i32, timeout: Duration, interval: Duration) -> io::Result<Option<ChildWaitStatus>> {
-    let nonblocking = ChildWaitOptions {
-        nohang: true,
-        ..ChildWaitOptions::default()
-    };
-    if let Some((_, status)) = deadline::wait_for(timeout, interval, || wait(Some(pid), nonblocking))? {
+    if let Some((_, status)) = deadline::wait_for(timeout, interval, || {
+        wait(Some(pid), ChildWaitOptions::NONBLOCKING)
+    })? {
         return Ok(Some(status));
     }
     process::kill(pid, libc::SIGKILL)?;

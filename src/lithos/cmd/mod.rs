@@ -24,7 +24,7 @@ use sys::error_hint::with_os_error_hint;
 use sys::fd_passing::FdPassingSocket;
 use sys::fs::FileLock;
 use sys::poll::{self, SignalReceiver};
-use sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags};
+use sys::process::{self, ChildWaitOptions, ProcessSpawnOptions};
 
 use self::flags::{CmdOptions, TOOL};
 use crate::boot_delay::BootDelayFiles;
@@ -231,38 +231,30 @@ impl OneOffCommand {
 
     fn start(&self) -> io::Result<FdPassingSocket> {
         let (parent_end, child_end) = FdPassingSocket::pair()?;
-        match process::fork(NamespaceFlags::empty())? {
-            ForkParentOrChild::Parent(_) => Ok(parent_end),
-            ForkParentOrChild::Child => {
-                let arranged = sys::descriptors::remap_for_exec(&[(child_end.as_fd(), START_CHANNEL_FD)]);
-                let mut env: Vec<(OsString, OsString)> =
-                    ["TERM", "RUST_LOG", "RUST_BACKTRACE", umask::LOG_UMASK_VAR]
-                        .iter()
-                        .filter_map(|name| std::env::var_os(name).map(|value| (name.into(), value)))
-                        .collect();
-                env.push((START_FD.into(), START_CHANNEL_FD.to_string().into()));
-                env.push((INSTANCE.into(), (&self.instance_json).into()));
-                if !self.overrides.is_empty() {
-                    env.push((
-                        OVERRIDES_VARIABLE.into(),
-                        serde_json::json!(self.overrides).to_string().into(),
-                    ));
-                }
-                // Make the container exit together with `lithos_cmd`, because no other process could stop the
-                // container or notice its exit.
-                env.push((DIE_WITH_TREE.into(), "1".into()));
-                let error = match arranged {
-                    Ok(()) => process::exec(&self.knot_path, &self.argv, &env),
-                    Err(e) => e,
-                };
-                print_stderr(&format!(
-                    "Fatal error: cannot execute the container launcher {}: {error}; check that the \
-                     file is executable, or reinstall lithos\n",
-                    self.knot_path.display()
-                ));
-                process::exit_now(EXIT_FAILURE)
-            }
+        let mut env: Vec<(OsString, OsString)> = ["TERM", "RUST_LOG", "RUST_BACKTRACE", umask::LOG_UMASK_VAR]
+            .iter()
+            .filter_map(|name| std::env::var_os(name).map(|value| (name.into(), value)))
+            .collect();
+        env.push((START_FD.into(), START_CHANNEL_FD.to_string().into()));
+        env.push((INSTANCE.into(), (&self.instance_json).into()));
+        if !self.overrides.is_empty() {
+            env.push((
+                OVERRIDES_VARIABLE.into(),
+                serde_json::json!(self.overrides).to_string().into(),
+            ));
         }
+        // Make the container exit together with `lithos_cmd`, because no other process could stop the
+        // container or notice its exit.
+        env.push((DIE_WITH_TREE.into(), "1".into()));
+        process::spawn(&ProcessSpawnOptions {
+            program: &self.knot_path,
+            argv: &self.argv,
+            env: &env,
+            descriptors: &[(child_end.as_fd(), START_CHANNEL_FD)],
+            signals_to_reset: 0,
+        })
+        .map_err(|e| io::Error::other(format!("cannot execute {}: {e}", self.knot_path.display())))?;
+        Ok(parent_end)
     }
 
     fn leftovers(&self) -> ContainerCleaner {
@@ -388,14 +380,10 @@ fn is_stop_signal(signal: i32) -> bool {
 }
 
 fn all_children_exited() -> io::Result<bool> {
-    let nonblocking = ChildWaitOptions {
-        nohang: true,
-        ..ChildWaitOptions::default()
-    };
     loop {
-        match process::wait(None, nonblocking) {
+        match process::wait(None, ChildWaitOptions::NONBLOCKING) {
             Ok(None) => return Ok(false),
-            Ok(Some((_, ChildWaitStatus::Stopped(_) | ChildWaitStatus::Continued))) | Ok(Some(_)) => {}
+            Ok(Some(_)) => {}
             Err(e) if e.raw_os_error() == Some(libc::ECHILD) => return Ok(true),
             Err(e) => return Err(e),
         }

@@ -3,14 +3,14 @@
 //! This process never enters the container. It sends a request to the container's init process, which starts
 //! the program, and then relays the standard streams and signals.
 
+use std::io;
 use std::os::fd::AsFd;
 use std::time::Instant;
-use std::{fs, io};
 
 use common::container::overrides::ServiceSettingOverrides;
 use common::daemon::executable;
 use sys::fd_passing::{FdPassingSocket, MAX_PAYLOAD_BYTES};
-use sys::namespace::UserNamespaceIdMap;
+use sys::namespace::{self, UserNamespaceIdMap};
 use sys::path::ConfinedRootDir;
 use sys::poll::{self, SignalReceiver};
 use sys::{pidfd, proc, tty};
@@ -71,12 +71,12 @@ fn run(options: ExecOptions) -> Result<i32, String> {
         .map_err(|e| format!("{}: {e}", found.container.name))
 }
 
-/// Returns the UID or GID map of a process. It is empty if the process has no user namespace of its own.
-fn read_id_map(pid: i32, name: &str) -> io::Result<UserNamespaceIdMap> {
-    if fs::read_link(format!("/proc/{pid}/ns/user"))? == fs::read_link("/proc/self/ns/user")? {
-        return Ok(UserNamespaceIdMap(Vec::new()));
+/// Returns the UID and GID maps of a process. They are empty if the process has no user namespace of its own.
+fn read_id_maps(pid: i32) -> io::Result<[UserNamespaceIdMap; 2]> {
+    if namespace::is_current(namespace::open(pid, "user")?.as_fd(), "user")? {
+        return Ok(Default::default());
     }
-    UserNamespaceIdMap::parse(&fs::read_to_string(format!("/proc/{pid}/{name}"))?)
+    UserNamespaceIdMap::read_both(pid)
 }
 
 fn run_in_container(
@@ -101,8 +101,7 @@ fn run_in_container(
         let pid = found.container.pid;
         let sandbox = service.read_sandbox().map_err(io::Error::other)?;
         let root = ConfinedRootDir::open(format!("/proc/{pid}/root"))?;
-        let uids = read_id_map(pid, "uid_map")?;
-        let gids = read_id_map(pid, "gid_map")?;
+        let [uids, gids] = read_id_maps(pid)?;
         let allowed =
             AllowedOverrides::check(settings, &sandbox, &root, [&uids, &gids]).map_err(io::Error::other)?;
         if let Some(account) = &allowed.account {

@@ -12,10 +12,9 @@ use std::path::Path;
 use nix::fcntl::OFlag;
 
 use super::{MountFlags, is_syscall_unavailable, make_private, syscalls};
-use crate::fd_passing::FdPassingSocket;
 use crate::namespace::unshare;
 use crate::path::ConfinedRootDir;
-use crate::process::{self, ChildWaitOptions, ForkParentOrChild, NamespaceFlags};
+use crate::process::{HelperProcess, NamespaceFlags};
 
 /// The directory on which the child process forked by `mount_in_child` creates a temporary mount. `/proc` is
 /// known to exist, because the fallback to `mount(2)` needs `/proc/self/fd` anyway.
@@ -98,37 +97,12 @@ pub fn detached_subtree(tree: OwnedFd, path: &Path, flags: MountFlags) -> io::Re
 /// Forks a child that runs `mount` and sends back the resulting descriptor. The mount exists as long as the
 /// descriptor does. Returns `None` if the child lacks permission.
 fn mount_in_child(mount: impl FnOnce() -> io::Result<OwnedFd>) -> io::Result<Option<OwnedFd>> {
-    let (parent_end, child_end) = FdPassingSocket::pair()?;
-    match process::fork(NamespaceFlags::empty())? {
-        ForkParentOrChild::Child => {
-            let sent = match mount() {
-                Ok(top) => child_end.send(b"0", &[top.as_fd()]),
-                Err(e) => child_end.send(e.raw_os_error().unwrap_or(libc::EIO).to_string().as_bytes(), &[]),
-            };
-            process::exit_now(sent.is_err().into())
-        }
-        ForkParentOrChild::Parent(child) => {
-            drop(child_end);
-            let response = parent_end.receive();
-            process::wait(Some(child.pid), ChildWaitOptions::default())?;
-            parse_child_response(response?)
-        }
-    }
-}
-
-fn parse_child_response(response: Option<(Vec<u8>, Vec<OwnedFd>)>) -> io::Result<Option<OwnedFd>> {
-    let Some((text, fds)) = response else {
-        return Err(io::Error::other(
-            "the helper process that mounts the directory exited unexpectedly; check the kernel \
-                 log for the OOM killer",
-        ));
-    };
-    if let Some(fd) = fds.into_iter().next() {
-        return Ok(Some(fd));
-    }
-    match std::str::from_utf8(&text).ok().and_then(|text| text.parse().ok()) {
-        Some(libc::EPERM) => Ok(None),
-        errno => Err(io::Error::from_raw_os_error(errno.unwrap_or(libc::EIO))),
+    let mut helper =
+        HelperProcess::start(NamespaceFlags::empty(), |parent| parent.send(&[mount()?.as_fd()]))?;
+    match helper.receive() {
+        Ok([tree]) => Ok(Some(tree)),
+        Err(e) if e.raw_os_error() == Some(libc::EPERM) => Ok(None),
+        Err(e) => Err(e),
     }
 }
 

@@ -1,14 +1,10 @@
 //! Locks a container's mounts so that even root in the container cannot unmount them.
 
-use std::fs::File;
-use std::io::{self, Read};
+use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
-use std::os::unix::fs::MetadataExt;
 
 use crate::namespace::{self, IdMapWriteMethod, UserNamespaceIdMap};
-use crate::process::{
-    self, ChildProcess, ChildWaitOptions, ExecPlan, ExecPlanError, ForkParentOrChild, NamespaceFlags,
-};
+use crate::process::{ChildProcess, ExecPlan, ExecPlanError, NamespaceFlags};
 
 /// Makes the current mounts impossible to unmount by entering a nested user and mount namespace in which
 /// every ID maps to itself. `uid` and `gid` are the ID maps of the current user namespace. `method` specifies
@@ -29,25 +25,12 @@ pub fn lock(uid: &UserNamespaceIdMap, gid: &UserNamespaceIdMap, method: &IdMapWr
         namespace::unshare(NamespaceFlags::USER | NamespaceFlags::MOUNT)?;
         return namespace::write_maps(std::process::id() as i32, &uid, &gid, method);
     }
-    // An ID map with more than one ID can only be written from outside its user namespace. So fork a helper
-    // process into the new namespace. The helper keeps the namespace alive until this process has written the
-    // maps and opened it.
-    let (read_end, write_end) = process::pipe()?;
-    match process::fork(NamespaceFlags::USER)? {
-        ForkParentOrChild::Child => {
-            drop(write_end);
-            let _ = File::from(read_end).read(&mut [0]);
-            process::exit_now(0)
-        }
-        ForkParentOrChild::Parent(helper) => {
-            drop(read_end);
-            let user = namespace::write_maps(helper.pid, &uid, &gid, &IdMapWriteMethod::Direct)
-                .and_then(|()| File::open(format!("/proc/{}/ns/user", helper.pid)));
-            drop(write_end);
-            process::wait(Some(helper.pid), ChildWaitOptions::default())?;
-            lock_in(user?.as_fd())
-        }
-    }
+    // An ID map with more than one ID can only be written from outside its user namespace.
+    let mut helper = namespace::create(NamespaceFlags::USER, &["user"], || Ok(()))?;
+    namespace::write_maps(helper.pid(), &uid, &gid, &IdMapWriteMethod::Direct)?;
+    let [user] = helper.receive()?;
+    drop(helper);
+    lock_in(user.as_fd())
 }
 
 /// Starts a program that cannot unmount the current mounts (see [`lock`]).
@@ -75,10 +58,8 @@ pub fn lock_in(user: BorrowedFd<'_>) -> io::Result<()> {
 }
 
 fn owns_network() -> io::Result<bool> {
-    let network = File::open("/proc/self/ns/net")?;
-    let user_namespace = File::open("/proc/self/ns/user")?.metadata()?;
-    match namespace::owner(network.as_fd()) {
-        Ok(owner) => Ok(File::from(owner).metadata()?.ino() == user_namespace.ino()),
+    match namespace::owner(namespace::open("self", "net")?.as_fd()) {
+        Ok(owner) => namespace::is_current(owner.as_fd(), "user"),
         // `EPERM` means that the network namespace is owned by a user namespace outside the current one.
         Err(e) if e.raw_os_error() == Some(libc::EPERM) => Ok(false),
         Err(e) => Err(e),

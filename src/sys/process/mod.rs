@@ -2,7 +2,8 @@
 //! signals.
 //!
 //! [`fork()`] creates a copy of the current process, and [`spawn()`] starts a program. [`ExecPlan`] is the
-//! mechanism behind `spawn`, and can also switch IDs and create namespaces.
+//! mechanism behind `spawn`, and can also switch IDs and create namespaces. [`HelperProcess`] runs a function
+//! in a child and returns its result.
 //!
 //! The tools are single-threaded whenever they fork, so a forked child may run ordinary Rust code (allocate,
 //! open files) until it calls [`exec`] or [`exit_now`]. Other helper programs may still be started with
@@ -20,6 +21,7 @@ use nix::sys::resource::{Resource, getrlimit};
 mod dispositions;
 mod exec_plan;
 pub mod fork;
+mod helper;
 mod orphans;
 mod parent;
 mod signal;
@@ -32,6 +34,7 @@ pub(super) use dispositions::{change_mask, set_default_action, set_mask};
 pub use dispositions::{ignored_signals, reset_signals};
 pub use exec_plan::{ExecPlan, ExecPlanError, continues_path_search};
 pub use fork::{ForkOptions, ForkParentOrChild, fork};
+pub use helper::{HelperChannel, HelperProcess, ScopedChild};
 pub use orphans::OrphanSignaller;
 pub use parent::set_parent_death_signal;
 pub use signal::{
@@ -93,6 +96,17 @@ pub struct ChildProcess {
 }
 
 impl ChildProcess {
+    /// Waits until the child has exited, and reaps it.
+    pub fn wait(&self) -> io::Result<ChildWaitStatus> {
+        let exited = wait(Some(self.pid), ChildWaitOptions::default())?;
+        exited.map(|(_, status)| status).ok_or(nix::Error::ECHILD.into())
+    }
+
+    /// Reaps the child if it has exited.
+    pub fn try_wait(&self) -> io::Result<Option<ChildWaitStatus>> {
+        Ok(wait(Some(self.pid), ChildWaitOptions::NONBLOCKING)?.map(|(_, status)| status))
+    }
+
     /// Sends a signal to the child, through its pidfd if available. Fails with `ESRCH` if the child has
     /// exited, or with `EPERM`.
     pub fn signal(&self, signal: i32) -> io::Result<()> {

@@ -9,8 +9,8 @@ use std::os::fd::AsFd;
 
 use common::cli::output::print_stderr_colored;
 use sys::descriptors;
-use sys::process::{self, ChildWaitOptions, ForkParentOrChild, NamespaceFlags};
-use vagga_base::failure::{IoErrorContextExt, VaggaError, exit};
+use sys::process::{self, ForkParentOrChild, NamespaceFlags};
+use vagga_base::failure::{IoErrorContextExt, VaggaError};
 
 use super::supervision::control_socket::ServiceGroupControlSocket;
 
@@ -48,10 +48,7 @@ pub fn spawn(supervise: impl FnOnce() -> Result<u8, VaggaError>) -> Result<Optio
     if warnings.is_some() {
         return Ok(None);
     }
-    let status = process::wait(Some(child.pid), ChildWaitOptions::default()).with_action(ACTION)?;
-    Ok(Some(
-        status.map_or(exit::LAUNCHER, |(_, status)| status.exit_code()),
-    ))
+    Ok(Some(child.wait().with_action(ACTION)?.exit_code()))
 }
 
 /// Lets [`spawn`] return in the invoking process. Fails if no command could ever stop the group.

@@ -8,6 +8,7 @@ use std::ffi::OsStr;
 use std::path::PathBuf;
 
 use common::service::{CommonCommandOptions, RootfsWriteMode, ServiceNetworkConfig};
+use sys::process::ScopedChild;
 use sys::process::signal_by_name;
 use vagga_base::anonymous_volume::{AnonymousVolumeOwner, base_group_name};
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
@@ -21,7 +22,6 @@ use vagga_project::config::{
 use vagga_project::storage::ProjectStorage;
 
 use super::network::forward::PublishedPorts;
-use super::network::helper_process::NetworkHelperProcess;
 use super::network::one_off::{OneOffLink, OneOffLinkRequest};
 use super::network::topology::validate_service;
 use super::planning::addresses;
@@ -342,7 +342,7 @@ fn movable_ports(project: &VaggaProject, options: &OneOffNetworkOptions<'_>) -> 
 struct JoinedNetwork {
     link: OneOffLink,
     hostname: String,
-    _port_forwarder: Option<NetworkHelperProcess>,
+    _port_forwarder: Option<ScopedChild>,
 }
 
 /// Connects the command to `group`, publishes the ports of `network`, and adds the command's names to `network`.

@@ -1,13 +1,11 @@
 //! Applies a container's namespaced kernel settings: its hostname and its `sysctls`.
 
 use std::collections::BTreeMap;
-use std::fmt;
-use std::fs::File;
-use std::io::{self, Read, Write};
+use std::{fmt, io};
 
 use common::container::sysctl;
 use sys::monotonic;
-use sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags};
+use sys::process::{self, HelperProcess, NamespaceFlags};
 
 /// A container's hostname and sysctls, which are applied before its root file system is entered.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -49,25 +47,10 @@ impl ContainerHostnameAndSysctls {
             return Ok(());
         }
         // Write the sysctls in a child process, because that may require switching users.
-        let (error_read, error_write) = process::pipe()?;
-        let ForkParentOrChild::Parent(child) = process::fork(NamespaceFlags::empty())? else {
-            let result = self.sysctls.iter().try_for_each(|(name, value)| set(name, value));
-            if let Err(e) = &result {
-                let _ = write!(File::from(error_write), "{e}");
-            }
-            process::exit_now(result.is_err().into())
-        };
-        drop(error_write);
-        let mut message = String::new();
-        File::from(error_read).read_to_string(&mut message)?;
-        match process::wait(Some(child.pid), ChildWaitOptions::default())? {
-            Some((_, ChildWaitStatus::Exited(0))) => Ok(()),
-            Some((_, ChildWaitStatus::Exited(_))) => Err(io::Error::other(message)),
-            _ => Err(io::Error::other(
-                "sysctls: the helper process that sets them was killed; check the kernel log for \
-                     the OOM killer",
-            )),
-        }
+        let helper = HelperProcess::start(NamespaceFlags::empty(), |_| {
+            self.sysctls.iter().try_for_each(|(name, value)| set(name, value))
+        });
+        helper?.finish()
     }
 }
 

@@ -3,7 +3,7 @@
 use std::os::fd::BorrowedFd;
 
 use sys::poll::{self, SignalReceiver};
-use sys::process::{self, ChildProcess, ChildWaitOptions, ChildWaitStatus};
+use sys::process::{ChildProcess, ChildWaitStatus};
 
 /// Starts receiving the signals that `wait_for` handles. Call this before the container is released, or an
 /// early SIGTERM would terminate this process and leave the container running.
@@ -23,14 +23,8 @@ pub fn wait_for(
 ) -> Option<ChildWaitStatus> {
     before_wait(signals.fd());
     loop {
-        let options = ChildWaitOptions {
-            nohang: true,
-            ..ChildWaitOptions::default()
-        };
-        match process::wait(Some(child.pid), options) {
-            Ok(Some((_, status))) => return Some(status),
-            Ok(None) => {}
-            Err(_) => return None,
+        if let Some(status) = child.try_wait().ok()? {
+            return Some(status);
         }
         poll::wait(&[signals.fd()], None).ok()?;
         for signal in signals.drain().unwrap_or_default() {

@@ -1,8 +1,7 @@
 //! Drops vagga's privileges and inherited state before a program is executed in a container. Used for
 //! commands, build steps and `exec`.
 
-use std::fs::File;
-use std::io::{self, Read, Write};
+use std::io;
 use std::os::fd::AsFd;
 use std::path::Path;
 
@@ -12,7 +11,7 @@ use nix::sys::resource::{getrlimit, setrlimit};
 use nix::sys::stat;
 use sys::capability::CapabilitySet;
 use sys::namespace::{self, IdMapWriteMethod, UidGidMapRange, UserNamespaceIdMap};
-use sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags};
+use sys::process::{self, ForkParentOrChild, HelperProcess, NamespaceFlags};
 use sys::{capability, descriptors, keyring, seccomp};
 
 use super::ContainerIdMaps;
@@ -233,36 +232,17 @@ impl CommandUidAndGids {
             (UserNamespaceIdMap(vec![user]), maps.gid.identity())
         };
         let command_pid = i32::try_from(std::process::id()).map_err(io::Error::other)?;
-        let (start_read, start_write) = process::pipe()?;
-        let (error_read, error_write) = process::pipe()?;
         // Make this process dumpable, because the `uid_map` and `gid_map` files of a non-dumpable process
         // belong to the host's root. This is safe even if other programs already run in the container, as
         // they do when this process runs a readiness check. Those programs are in other user namespaces and
         // cannot inspect this process.
         descriptors::set_dumpable()?;
-        match process::fork(NamespaceFlags::empty())? {
-            ForkParentOrChild::Child => {
-                drop(start_write);
-                let result = File::from(start_read)
-                    .read_exact(&mut [0])
-                    .and_then(|()| namespace::write_maps(command_pid, &uid, &gid, &IdMapWriteMethod::Direct));
-                if let Err(e) = &result {
-                    let _ = File::from(error_write).write_all(e.to_string().as_bytes());
-                }
-                process::exit_now(result.is_err().into())
-            }
-            ForkParentOrChild::Parent(helper) => {
-                drop((start_read, error_write));
-                namespace::unshare(NamespaceFlags::USER)?;
-                File::from(start_write).write_all(b"x")?;
-                let mut message = String::new();
-                File::from(error_read).read_to_string(&mut message)?;
-                match process::wait(Some(helper.pid), ChildWaitOptions::default())? {
-                    Some((_, ChildWaitStatus::Exited(0))) => descriptors::set_non_dumpable(),
-                    _ => Err(io::Error::other(message)),
-                }
-            }
-        }
+        let helper = HelperProcess::start(NamespaceFlags::empty(), |_| {
+            namespace::write_maps(command_pid, &uid, &gid, &IdMapWriteMethod::Direct)
+        })?;
+        namespace::unshare(NamespaceFlags::USER)?;
+        helper.finish()?;
+        descriptors::set_non_dumpable()
     }
 }
 

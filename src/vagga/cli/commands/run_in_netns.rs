@@ -1,10 +1,8 @@
 //! The `vagga run_in_netns` command, which runs a program in the network namespace that `vagga
 //! create_netns` created.
 
-use std::fs::File;
 use std::io;
-use std::os::fd::{AsFd, OwnedFd};
-use std::os::unix::fs::MetadataExt;
+use std::os::fd::AsFd;
 
 use common::cli::{option, options};
 use sys::namespace::{self, UidGidMapRange, UserNamespaceIdMap};
@@ -85,10 +83,9 @@ fn process_namespaces(pid: &str) -> io::Result<NetworkToJoin> {
     let pid: u32 = pid
         .parse()
         .map_err(|_| io::Error::other("the PID is not a number"))?;
-    let net: OwnedFd = File::open(format!("/proc/{pid}/ns/net"))?.into();
-    let owner = File::from(namespace::owner(net.as_fd())?);
-    let current_user_ns = File::open("/proc/self/ns/user")?;
-    let is_current_user_ns = owner.metadata()?.ino() == current_user_ns.metadata()?.ino();
+    let net = namespace::open(pid, "net")?;
+    let owner = namespace::owner(net.as_fd())?;
+    let is_current_user_ns = namespace::is_current(owner.as_fd(), "user")?;
     let identity_map = || {
         UserNamespaceIdMap(vec![UidGidMapRange {
             inside: 0,
@@ -99,7 +96,7 @@ fn process_namespaces(pid: &str) -> io::Result<NetworkToJoin> {
     let (user, outer) = if is_current_user_ns {
         (None, Some((identity_map(), identity_map())))
     } else {
-        (Some(owner.into()), None)
+        (Some(owner), None)
     };
     let namespaces = JoinableNetworkNamespaces {
         user,

@@ -3,13 +3,12 @@
 //!
 //! All mounts are made in the child's mount namespace and disappear when it exits.
 
-use std::fs::{self, File};
-use std::io::{self, Read, Write};
 use std::path::Path;
+use std::{fs, io};
 
 use nix::mount::{MsFlags, mount};
 use sys::netlink;
-use sys::process::{self, ChildProcess, ChildWaitOptions, ForkParentOrChild, NamespaceFlags};
+use sys::process::{self, HelperChannel, HelperProcess, NamespaceFlags};
 use vagga_base::ids::ContainerIdMaps;
 use vagga_base::sandbox::ContainerSetupStage;
 
@@ -92,84 +91,25 @@ fn run_probe(
         maps: Ok(()),
         stages: Vec::new(),
     };
-    match fork_and_probe(namespaces, maps, dir, stages, &mut outcome) {
-        Ok(()) => {}
-        Err(e) => outcome.clone = Err(e.raw_os_error().unwrap_or(libc::EINVAL)),
+    let mut helper = match HelperProcess::start(namespaces, |parent| run_child(dir, stages, parent)) {
+        Ok(helper) => helper,
+        Err(e) => {
+            outcome.clone = Err(e.raw_os_error().unwrap_or(libc::EINVAL));
+            return outcome;
+        }
+    };
+    outcome.maps = maps.write(helper.pid()).map_err(|e| e.message);
+    if outcome.maps.is_ok() {
+        let errnos = std::iter::from_fn(|| helper.receive_value().ok()?.0.pop().map(i32::from));
+        outcome.stages = stages.iter().copied().zip(errnos).collect();
     }
     outcome
 }
 
-fn fork_and_probe(
-    namespaces: NamespaceFlags,
-    maps: &ContainerIdMaps,
-    dir: &Path,
-    stages: &[ContainerSetupStage],
-    outcome: &mut NamespaceProbeResult,
-) -> io::Result<()> {
-    let (go_read, go_write) = process::pipe()?;
-    let (report_read, report_write) = process::pipe()?;
-    match process::fork(namespaces)? {
-        ForkParentOrChild::Child => {
-            drop(go_write);
-            drop(report_read);
-            let _ = process::set_parent_death_signal(libc::SIGKILL);
-            process::exit_now(i32::from(
-                run_child(dir, stages, File::from(go_read), File::from(report_write)).is_err(),
-            ));
-        }
-        ForkParentOrChild::Parent(child) => {
-            drop(go_read);
-            drop(report_write);
-            let report = run_parent(
-                &child,
-                maps,
-                outcome,
-                File::from(go_write),
-                File::from(report_read),
-            );
-            process::wait(Some(child.pid), ChildWaitOptions::default())?;
-            outcome.stages = parse_report(stages, &report?);
-            Ok(())
-        }
-    }
-}
-
-/// Runs the parent side of the namespace test. Writes the child process's UID and GID maps, lets the child
-/// start by writing to the pipe `go`, and reads the child's report. If `go` is closed without a write, the
-/// child exits.
-fn run_parent(
-    child: &ChildProcess,
-    maps: &ContainerIdMaps,
-    outcome: &mut NamespaceProbeResult,
-    mut go: File,
-    mut report: File,
-) -> io::Result<Vec<u8>> {
-    match maps.write(child.pid) {
-        Ok(()) => go.write_all(b"g")?,
-        Err(e) => outcome.maps = Err(e.message),
-    }
-    drop(go);
-    let mut out = Vec::new();
-    report.read_to_end(&mut out)?;
-    Ok(out)
-}
-
-/// Parses the report of the child process that tested the setup stages. The report has two bytes per stage:
-/// the index in `stages` and the errno.
-fn parse_report(stages: &[ContainerSetupStage], report: &[u8]) -> Vec<(ContainerSetupStage, i32)> {
-    report
-        .as_chunks::<2>()
-        .0
-        .iter()
-        .filter_map(|&[index, errno]| Some((*stages.get(usize::from(index))?, i32::from(errno))))
-        .collect()
-}
-
-/// Tests each of `stages` in the child process, inside the new namespaces. Later stages are still tested
-/// after a failed overlay or `/proc` mount.
-fn run_child(dir: &Path, stages: &[ContainerSetupStage], mut go: File, mut report: File) -> io::Result<()> {
-    go.read_exact(&mut [0])?;
-    for (index, &stage) in stages.iter().enumerate() {
+/// Tests each of `stages` in the child process, inside the new namespaces, and sends its errno. Later stages
+/// are still tested after a failed overlay or `/proc` mount.
+fn run_child(dir: &Path, stages: &[ContainerSetupStage], parent: &HelperChannel) -> io::Result<()> {
+    for &stage in stages {
         let result = match stage {
             ContainerSetupStage::Ids => process::set_ids(0, 0, Some(&[])),
             ContainerSetupStage::Mount => mount_tmpfs(dir),
@@ -185,7 +125,7 @@ fn run_child(dir: &Path, stages: &[ContainerSetupStage], mut go: File, mut repor
             Ok(()) => 0,
             Err(e) => netlink::errno(e).unwrap_or(libc::EINVAL),
         };
-        report.write_all(&[index as u8, u8::try_from(errno).unwrap_or(u8::MAX)])?;
+        parent.send_value(&[u8::try_from(errno).unwrap_or(u8::MAX)], &[])?;
         if result.is_err() && matches!(stage, ContainerSetupStage::Ids | ContainerSetupStage::Mount) {
             break;
         }
@@ -234,20 +174,4 @@ fn mount_overlay(dir: &Path) -> io::Result<()> {
         Some(options.as_str()),
     )?;
     fs::write(merged.join("file"), "")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn reports_are_pairs_of_stage_and_errno() {
-        assert_eq!(
-            parse_report(&ContainerSetupStage::IN_USER_NAMESPACE, &[0, 0, 1, 13, 77, 0, 3]),
-            [
-                (ContainerSetupStage::Ids, 0),
-                (ContainerSetupStage::Mount, libc::EACCES)
-            ]
-        );
-    }
 }

@@ -14,15 +14,13 @@ use std::time::Instant;
 use common::application::process::are_separated;
 use common::dns::server::{DnsServer, DnsZone, read_zone_file};
 use common::dns::{PORT, SERVER_ADDRESS};
-use sys::fd_passing::FdPassingSocket;
-use sys::process::{self, ForkParentOrChild, NamespaceFlags};
+use sys::process::{HelperChannel, HelperProcess, NamespaceFlags, ScopedChild};
 use sys::{handover, poll};
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
 
 use super::forward::enter_bridge;
-use super::helper_process::NetworkHelperProcess;
 use super::one_off_names;
-use super::setup::{DONE, ServiceGroupNamespaces, exit_helper, receive_from_helper};
+use super::setup::ServiceGroupNamespaces;
 use super::topology::NetworkedService;
 
 /// No host name starts with one of these characters.
@@ -58,7 +56,7 @@ fn visible_entries(entries: &str, client: IpAddr) -> String {
 pub struct ServiceDnsServer {
     /// A file in memory, which the server reads for each query.
     hosts: File,
-    _process: NetworkHelperProcess,
+    _process: ScopedChild,
 }
 
 impl ServiceDnsServer {
@@ -70,25 +68,17 @@ impl ServiceDnsServer {
         const ACTION: &str = "start the DNS server of the services";
         let hosts = handover::data(c"service-names", hosts.as_bytes()).with_action(ACTION)?;
         let bridge = group.bridge_namespaces().with_action(ACTION)?;
-        let (ours, theirs) = FdPassingSocket::pair().with_action(ACTION)?;
-        let ForkParentOrChild::Parent(child) = process::fork(NamespaceFlags::empty()).with_action(ACTION)?
-        else {
-            let resolver = Resolver {
-                hosts: &hosts,
-                upstream,
-            };
-            exit_helper(
-                &theirs,
-                enter_bridge(&bridge, &[hosts.as_fd(), theirs.as_fd()])
-                    .and_then(|()| resolver.serve(&theirs)),
-            );
+        let serve = |parent: &HelperChannel| {
+            enter_bridge(&bridge, &[hosts.as_fd(), parent.as_fd()])?;
+            let hosts = &hosts;
+            Resolver { hosts, upstream }.serve(parent)
         };
-        drop(theirs);
-        let server = ServiceDnsServer {
+        let mut helper = HelperProcess::start(NamespaceFlags::empty(), serve).with_action(ACTION)?;
+        let [] = helper.receive().with_action(ACTION)?;
+        Ok(ServiceDnsServer {
             hosts,
-            _process: NetworkHelperProcess(child),
-        };
-        receive_from_helper(&ours).map(|_| server)
+            _process: helper.into_child(),
+        })
     }
 
     pub fn set_hosts(&self, hosts: &str) -> io::Result<()> {
@@ -103,9 +93,9 @@ struct Resolver<'a> {
 }
 
 impl Resolver<'_> {
-    fn serve(&self, parent: &FdPassingSocket) -> io::Result<()> {
+    fn serve(&self, parent: &HelperChannel) -> io::Result<()> {
         let mut server = DnsServer::bind((SERVER_ADDRESS, PORT).into())?;
-        parent.send(DONE, &[])?;
+        parent.send(&[])?;
         loop {
             poll::wait_with_conditions(&server.listeners(), server.conditions(), server.deadline())?;
             server.serve(self, Instant::now());

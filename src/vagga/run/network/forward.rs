@@ -11,10 +11,9 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::{io, thread};
 
 use common::port_relay;
-use sys::process::{self, ForkParentOrChild, NamespaceFlags};
+use sys::process::{self, ForkParentOrChild, NamespaceFlags, ScopedChild};
 use sys::{descriptors, listen, namespace};
 
-use super::helper_process::NetworkHelperProcess;
 use super::namespaces::JoinableNetworkNamespaces;
 use super::topology::{NetworkedService, ServiceNetworkTopology, listen_address};
 use super::udp_relay;
@@ -112,12 +111,12 @@ impl PublishedPorts {
     }
 
     /// Starts the forwarding process. Returns `None` if no ports are published.
-    pub fn forward(self, bridge: &JoinableNetworkNamespaces) -> io::Result<Option<NetworkHelperProcess>> {
+    pub fn forward(self, bridge: &JoinableNetworkNamespaces) -> io::Result<Option<ScopedChild>> {
         if self.listeners.is_empty() && self.udp_sockets.is_empty() {
             return Ok(None);
         }
         match process::fork(NamespaceFlags::empty())? {
-            ForkParentOrChild::Parent(child) => Ok(Some(NetworkHelperProcess(child))),
+            ForkParentOrChild::Parent(child) => Ok(Some(ScopedChild(child))),
             ForkParentOrChild::Child => {
                 let listeners = self.listeners.iter().map(|(listener, _)| listener.as_fd());
                 let keep = Vec::from_iter(

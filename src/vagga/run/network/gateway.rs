@@ -16,14 +16,13 @@ use std::path::{Path, PathBuf};
 use common::cli::output::print;
 use common::cli::{flag, option, options};
 use nix::sys::statfs::{FsType, fstatfs};
-use sys::fd_passing::FdPassingSocket;
 use sys::host_program;
 use sys::netlink::nftables::{
     NetfilterHook, NftablesChain, NftablesFamily, NftablesMatchCondition, NftablesRule, NftablesTable,
     NftablesVerdict,
 };
 use sys::netlink::{CidrAddress, Ipv4DeviceSetting, NetlinkSocket, NetworkRoute};
-use sys::process::{self, ChildWaitOptions, ForkParentOrChild, NamespaceFlags};
+use sys::process::{HelperProcess, NamespaceFlags};
 use vagga_base::failure::{VaggaError, exit};
 use vagga_base::ids;
 use vagga_base::sandbox::namespaces_refused;
@@ -318,53 +317,23 @@ fn parse_host_part(text: &str) -> Result<(i32, NetworkGateway), VaggaError> {
 /// Creates the gateway's user and network namespaces in a helper process. The helper waits while
 /// `configure_host` runs, and then configures the network inside the namespaces.
 fn create_namespaces(configure_host: impl FnOnce(i32) -> Result<(), VaggaError>) -> Result<(), VaggaError> {
-    let io_error = |e: io::Error| setup_failure(e.to_string());
     let maps = ids::maximal_maps()?;
-    let (parent_socket, child_socket) = FdPassingSocket::pair().map_err(io_error)?;
-    let fork = process::fork(NamespaceFlags::USER | NamespaceFlags::NET)
+    let helper = HelperProcess::start(NamespaceFlags::USER | NamespaceFlags::NET, |_| configure_guest())
         .map_err(|e| namespaces_refused("cannot create a user namespace", &e))?;
-    let ForkParentOrChild::Parent(holder) = fork else {
-        drop(parent_socket);
-        let result = configure_guest(&child_socket);
-        if let Err(e) = &result {
-            let _ = child_socket.send(e.to_string().as_bytes(), &[]);
-        }
-        process::exit_now(i32::from(result.is_err()));
-    };
-    drop(child_socket);
-    let result = maps.write(holder.pid).and_then(|()| configure_host(holder.pid));
-    let result = result.and_then(|()| {
-        parent_socket.send(b"go", &[]).map_err(io_error)?;
-        match parent_socket.receive().map_err(io_error)? {
-            Some((text, _)) if text == b"done" => Ok(()),
-            Some((text, _)) => Err(setup_failure(String::from_utf8_lossy(&text).into_owned())),
-            None => Err(setup_failure(
-                "the helper process in the namespace exited unexpectedly; run `vagga doctor` \
-                     to check this host's network support"
-                    .into(),
-            )),
-        }
-    });
-    drop(parent_socket);
-    process::wait(Some(holder.pid), ChildWaitOptions::default()).map_err(io_error)?;
-    result
+    maps.write(helper.pid())?;
+    configure_host(helper.pid())?;
+    helper.finish().map_err(|e| setup_failure(e.to_string()))
 }
 
-/// Configures the network inside the new gateway network namespace. First waits until the parent process has
-/// created the veth pair to the host.
-fn configure_guest(socket: &FdPassingSocket) -> io::Result<()> {
-    process::set_parent_death_signal(libc::SIGKILL)?;
-    if socket.receive()?.is_none() {
-        return Ok(());
-    }
+/// Configures the network inside the new gateway network namespace, which already has its veth pair to the host.
+fn configure_guest() -> io::Result<()> {
     let mut netlink = NetlinkSocket::route()?;
     netlink.set_up("lo", true)?;
     netlink.add_address(GUEST_DEVICE, CidrAddress::v4(GUEST_ADDRESS, GATEWAY_SUBNET.1))?;
     netlink.set_ipv4_option(GUEST_DEVICE, Ipv4DeviceSetting::Forwarding, true)?;
     netlink.set_up(GUEST_DEVICE, true)?;
     netlink.add_route(&NetworkRoute::default_via(HOST_ADDRESS.into()))?;
-    install_rules(&guest_rules())?;
-    socket.send(b"done", &[])
+    install_rules(&guest_rules())
 }
 
 fn rule(matches: Vec<NftablesMatchCondition>, verdict: NftablesVerdict) -> NftablesRule {

@@ -9,7 +9,6 @@ pub mod dns;
 pub mod dns_server;
 pub mod forward;
 pub mod gateway;
-pub mod helper_process;
 mod isolation;
 pub mod legacy;
 pub mod namespaces;

@@ -1,24 +1,18 @@
 //! Connects a one-off command to the bridge of a running group, with its own namespaces, address and names.
 
 use std::collections::BTreeSet;
-use std::fs::File;
-use std::io::{self, Read, Write};
+use std::io;
 use std::net::Ipv4Addr;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
-use sys::fd_passing::FdPassingSocket;
 use sys::namespace;
 use sys::netlink::{NetlinkSocket, NetworkDeviceKind};
-use sys::process::{self, ForkParentOrChild, NamespaceFlags};
+use sys::process::{HelperChannel, HelperProcess, NamespaceFlags};
 use vagga_base::failure::VaggaError;
-use vagga_base::ids::{self, ContainerIdMaps};
+use vagga_base::ids::ContainerIdMaps;
 
-use super::helper_process::NetworkHelperProcess;
 use super::namespaces::JoinableNetworkNamespaces;
-use super::setup::{
-    CreatedServiceNamespaces, DONE, LINK_UP_TIMEOUT, ServiceNamespaces, configure_link,
-    create_service_namespaces, current_maps, exit_helper, receive_from_helper, setup_failure, take_three_fds,
-};
+use super::setup::{EnteredBridge, LINK_UP_TIMEOUT, ServiceNamespaces, configure_link, setup_failure};
 use super::topology::{BRIDGE_ADDRESS, NetworkedService, SERVICE_DEVICE};
 use super::{isolation, one_off_names};
 
@@ -42,27 +36,19 @@ pub struct OneOffLink {
 
 impl OneOffLinkRequest<'_> {
     pub fn connect(&self, bridge: &JoinableNetworkNamespaces) -> Result<OneOffLink, VaggaError> {
-        let outer = ids::maximal_maps()?;
-        let (ours, theirs) = FdPassingSocket::pair().map_err(setup_failure)?;
-        let (ip_reader, ip_writer) = process::pipe().map_err(setup_failure)?;
-        let ForkParentOrChild::Parent(helper) =
-            process::fork(NamespaceFlags::empty()).map_err(setup_failure)?
-        else {
-            let result = self.set_up(bridge, outer, &theirs);
-            exit_helper(
-                &theirs,
-                result.and_then(|ip| File::from(ip_writer).write_all(&ip.octets())),
-            );
-        };
-        drop((theirs, ip_writer));
-        let _helper = NetworkHelperProcess(helper);
-        let (user, net, uts) = take_three_fds(&mut receive_from_helper(&ours)?.into_iter())?;
+        HelperProcess::start(NamespaceFlags::empty(), |parent| self.set_up(bridge, parent))
+            .and_then(|helper| self.receive_link(helper))
+            .map_err(setup_failure)
+    }
+
+    fn receive_link(&self, mut helper: HelperProcess) -> io::Result<OneOffLink> {
+        let ServiceNamespaces { user, net, uts } = ServiceNamespaces::receive(&mut helper)?;
         let mut names = Vec::new();
         for _ in self.names {
-            names.extend(receive_from_helper(&ours)?);
+            names.extend(helper.receive::<1>()?);
         }
-        let mut ip = [0; 4];
-        File::from(ip_reader).read_exact(&mut ip).map_err(setup_failure)?;
+        let (ip, _) = helper.receive_value()?;
+        let ip = <[u8; 4]>::try_from(ip.as_slice()).map_err(io::Error::other)?;
         Ok(OneOffLink {
             namespaces: JoinableNetworkNamespaces {
                 user: Some(user),
@@ -75,36 +61,25 @@ impl OneOffLinkRequest<'_> {
         })
     }
 
-    /// Runs in a helper process. Sends the namespaces to `parent`, and then one socket for each name.
-    fn set_up(
-        &self,
-        bridge: &JoinableNetworkNamespaces,
-        outer: ContainerIdMaps,
-        parent: &FdPassingSocket,
-    ) -> io::Result<Ipv4Addr> {
+    /// Runs in a helper process. Sends the namespaces to `parent`, then one socket for each name, and then the address.
+    fn set_up(&self, bridge: &JoinableNetworkNamespaces, parent: &HelperChannel) -> io::Result<()> {
         if let Some(user) = &bridge.user {
             namespace::setns(user.as_fd(), NamespaceFlags::USER)?;
         }
-        let outer = current_maps(outer)?;
-        namespace::setns(
-            namespace::owner(bridge.net.as_fd())?.as_fd(),
-            NamespaceFlags::USER,
-        )?;
-        namespace::setns(bridge.net.as_fd(), NamespaceFlags::NET)?;
-        let mut netlink = NetlinkSocket::route()?;
-        let CreatedServiceNamespaces(ServiceNamespaces { user, net, uts }, mut inside) =
-            create_service_namespaces(&self.command.hostname, &self.maps, &outer)?;
-        let (port, ip) = self.claim_address(&mut netlink, net.as_fd())?;
+        let bridge = EnteredBridge::enter(bridge.net.as_fd())?;
+        let (namespaces, mut inside) = bridge.create_namespaces(&self.command.hostname, &self.maps)?;
+        let mut netlink = bridge.netlink;
+        let (port, ip) = self.claim_address(&mut netlink, namespaces.net.as_fd())?;
         // The services' ARP caches may still have an earlier command with this address.
         inside.set_hardware_address(SERVICE_DEVICE, &[&[2, 0], &ip.octets()[..]].concat())?;
         configure_link(&mut netlink, &port, &mut inside, ip, self.has_dns_server)?;
         isolation::apply(&mut inside, self.command, &self.services)?;
         netlink.wait_running(&port, LINK_UP_TIMEOUT)?;
-        parent.send(DONE, &[user.as_fd(), net.as_fd(), uts.as_fd()])?;
+        namespaces.send(parent)?;
         for name in self.names {
-            parent.send(DONE, &[one_off_names::register(ip, name)?.as_fd()])?;
+            parent.send(&[one_off_names::register(ip, name)?.as_fd()])?;
         }
-        Ok(ip)
+        parent.send_value(&ip.octets(), &[])
     }
 
     /// Creates the veth pair, whose name reserves the address. New services take the lowest free address, so commands

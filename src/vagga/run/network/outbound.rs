@@ -11,18 +11,14 @@ use std::os::fd::AsFd;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use sys::fd_passing::FdPassingSocket;
 use sys::netlink::nftables::NetfilterHook;
-use sys::process::{self, ChildWaitOptions, ExecPlan, ForkParentOrChild, NamespaceFlags};
+use sys::process::{self, ExecPlan, HelperChannel, HelperProcess, NamespaceFlags, ScopedChild};
 use sys::{deadline, handover, namespace};
 use vagga_base::failure::VaggaError;
 use vagga_base::host_packages::{self, HostPackage};
 
-use super::helper_process::NetworkHelperProcess;
 use super::install_rules;
-use super::setup::{
-    DONE, ServiceGroupNamespaces, exit_helper, masquerade_services, receive_from_helper, table,
-};
+use super::setup::{ServiceGroupNamespaces, masquerade_services, setup_failure, table};
 
 /// The subnet of the tap device. slirp4netns derives the next three addresses from it.
 const SUBNET: &str = "172.23.1.0/24";
@@ -61,10 +57,10 @@ impl UserModeNetworkProgram {
     }
 
     /// Connects the group's bridge to the host's network, until the returned process is dropped.
-    pub fn start(&self, group: &ServiceGroupNamespaces) -> Result<NetworkHelperProcess, VaggaError> {
+    pub fn start(&self, group: &ServiceGroupNamespaces) -> Result<ScopedChild, VaggaError> {
         check_tun_access()?;
-        let placeholder = start_placeholder(group)?;
-        self.attach(placeholder.0.pid).map_err(|e| {
+        let placeholder = start_placeholder(group).map_err(setup_failure)?;
+        self.attach(placeholder.pid()).map_err(|e| {
             unavailable(&format!("{} failed: {e}", self.path().display())).with_hint(match self {
                 Self::Slirp4netns(_) => "run `vagga create_netns` to use a gateway instead",
                 Self::Pasta(_) => "install the package slirp4netns, which vagga then uses instead",
@@ -73,7 +69,7 @@ impl UserModeNetworkProgram {
     }
 
     /// Starts the program for the namespaces of `target_pid`, and waits until it has configured them.
-    fn attach(&self, target_pid: i32) -> io::Result<NetworkHelperProcess> {
+    fn attach(&self, target_pid: i32) -> io::Result<ScopedChild> {
         // Nothing reads the output after the start, so a pipe would eventually block the program.
         let output = handover::data(c"outbound-network", b"")?;
         let input = File::open("/dev/null")?;
@@ -87,17 +83,13 @@ impl UserModeNetworkProgram {
             signals_to_reset: process::ignored_signals(),
             ..ExecPlan::default()
         };
-        let program = NetworkHelperProcess(plan.start()?);
-        let nonblocking = ChildWaitOptions {
-            nohang: true,
-            ..ChildWaitOptions::default()
-        };
+        let program = ScopedChild(plan.start()?);
         let default_route = format!("{TAP_DEVICE}\t00000000\t");
         let is_up = deadline::try_wait_until(START_TIMEOUT, START_POLL_INTERVAL, || {
             if fs::read_to_string(format!("/proc/{target_pid}/net/route"))?.contains(&default_route) {
                 return Ok(true);
             }
-            if process::wait(Some(program.0.pid), nonblocking)?.is_some() {
+            if program.0.try_wait()?.is_some() {
                 let text = handover::read_memfd(output.try_clone()?.into(), MAX_ERROR_OUTPUT_BYTES)?;
                 return Err(io::Error::other(
                     String::from_utf8_lossy(&text).trim().replace('\n', "; "),
@@ -140,26 +132,19 @@ pub fn check_tun_access() -> Result<(), VaggaError> {
 
 /// Starts a process that enables NAT in the bridge's namespaces and then stays there. Both programs select the
 /// namespaces by a process ID.
-fn start_placeholder(group: &ServiceGroupNamespaces) -> Result<NetworkHelperProcess, VaggaError> {
-    let cannot_fork = |e: io::Error| unavailable(&format!("cannot start a process: {e}"));
-    let (parent_socket, child_socket) = FdPassingSocket::pair().map_err(cannot_fork)?;
-    let ForkParentOrChild::Parent(child) = process::fork(NamespaceFlags::empty()).map_err(cannot_fork)?
-    else {
-        exit_helper(&child_socket, run_placeholder(group, &child_socket));
-    };
-    drop(child_socket);
-    let placeholder = NetworkHelperProcess(child);
-    receive_from_helper(&parent_socket).map(|_| placeholder)
+fn start_placeholder(group: &ServiceGroupNamespaces) -> io::Result<HelperProcess> {
+    let mut helper = HelperProcess::start(NamespaceFlags::empty(), |parent| run_placeholder(group, parent))?;
+    helper.receive().map(|[]| helper)
 }
 
-fn run_placeholder(group: &ServiceGroupNamespaces, parent: &FdPassingSocket) -> io::Result<()> {
+fn run_placeholder(group: &ServiceGroupNamespaces, parent: &HelperChannel) -> io::Result<()> {
     namespace::setns(group.bridge_user.as_fd(), NamespaceFlags::USER)?;
     namespace::setns(group.bridge.as_fd(), NamespaceFlags::NET)?;
     process::set_parent_death_signal(libc::SIGKILL)?;
     fs::write("/proc/sys/net/ipv4/conf/default/forwarding", "1")?;
     let chains = vec![(NetfilterHook::Postrouting, vec![masquerade_services(TAP_DEVICE)])];
     install_rules(&table("vagga".into(), chains))?;
-    parent.send(DONE, &[])?;
+    parent.send(&[])?;
     loop {
         nix::unistd::pause();
     }

@@ -7,8 +7,8 @@
 //!   └ … of the second service
 //! ```
 //!
-//! One helper process per nesting level creates the namespaces, sends their file descriptors to the main
-//! vagga process and exits. A service's root user has all capabilities in its own network namespace and none
+//! A helper process creates the namespaces, sends their file descriptors to the main vagga process and
+//! exits. A service's root user has all capabilities in its own network namespace and none
 //! in the others. A bridge command (`!BridgeCommand`) is a service that controls the network. Its root user
 //! has all capabilities in every network namespace of the service group.
 
@@ -18,21 +18,19 @@ use std::rc::Rc;
 use std::time::Duration;
 use std::{fs, io};
 
-use sys::fd_passing::FdPassingSocket;
 use sys::namespace::{self, UserNamespaceIdMap};
 use sys::netlink::nftables::{
     NetfilterHook, NftablesChain, NftablesFamily, NftablesMatchCondition, NftablesRule, NftablesTable,
     NftablesVerdict,
 };
 use sys::netlink::{CidrAddress, Ipv4DeviceSetting, NetlinkSocket, NetworkDeviceKind, NetworkRoute};
-use sys::process::{self, ChildWaitOptions, ForkParentOrChild, NamespaceFlags};
-use vagga_base::failure::{VaggaError, exit};
+use sys::process::{HelperChannel, HelperProcess, NamespaceFlags, ScopedChild};
+use vagga_base::failure::VaggaError;
 use vagga_base::ids::{self, ContainerIdMaps, method_inside, translate_to_namespace};
 use vagga_base::sandbox::namespaces_refused;
 
 use super::dns_server::ServiceDnsServer;
 use super::gateway::GatewayNamespaces;
-use super::helper_process::NetworkHelperProcess;
 use super::namespaces::JoinableNetworkNamespaces;
 use super::steps::GUEST_ADDRESS;
 use super::topology::{
@@ -45,10 +43,6 @@ pub(super) const LINK_UP_TIMEOUT: Duration = Duration::from_secs(2);
 /// By default, a bridge takes the lowest address of its ports. A new service would then invalidate the ARP caches
 /// of the running ones.
 const BRIDGE_HARDWARE_ADDRESS: [u8; 6] = [2, 0, 172, 23, 0, 254];
-/// First byte of an error message between the processes that set up the network. Success is reported with
-/// `DONE`.
-const ERROR_PREFIX: u8 = b'!';
-pub(super) const DONE: &[u8] = b"done";
 
 /// The namespaces of one service that has its own network.
 #[derive(Debug)]
@@ -59,6 +53,17 @@ pub struct ServiceNamespaces {
     pub net: OwnedFd,
     /// The UTS namespace, which holds the hostname.
     pub uts: OwnedFd,
+}
+
+impl ServiceNamespaces {
+    pub(super) fn send(&self, parent: &HelperChannel) -> io::Result<()> {
+        parent.send(&[self.user.as_fd(), self.net.as_fd(), self.uts.as_fd()])
+    }
+
+    pub(super) fn receive(helper: &mut HelperProcess) -> io::Result<ServiceNamespaces> {
+        let [user, net, uts] = helper.receive()?;
+        Ok(ServiceNamespaces { user, net, uts })
+    }
 }
 
 /// The network of a running service group. It is destroyed once this value is dropped and the containers have
@@ -76,7 +81,7 @@ pub struct ServiceGroupNamespaces {
     /// namespace. The kernel removes the rules when the socket is closed, even if vagga is killed.
     _rules: Option<OwnedFd>,
     /// The slirp4netns or pasta process that carries the outbound connections.
-    pub outbound: Option<NetworkHelperProcess>,
+    pub outbound: Option<ScopedChild>,
     pub dns_server: Option<ServiceDnsServer>,
 }
 
@@ -93,30 +98,36 @@ impl ServiceGroupNamespaces {
         gateway: Option<&GatewayNamespaces>,
     ) -> Result<ServiceGroupNamespaces, VaggaError> {
         let outer = ids::maximal_maps()?;
-        let (parent_socket, child_socket) = FdPassingSocket::pair().map_err(setup_failure)?;
         let new_namespaces = match gateway {
             Some(_) => NamespaceFlags::empty(),
             None => NamespaceFlags::USER,
         };
-        let fork = process::fork(new_namespaces)
-            .map_err(|e| namespaces_refused("cannot create the network's user namespace", &e))?;
-        let ForkParentOrChild::Parent(helper) = fork else {
-            drop(parent_socket);
-            exit_helper(
-                &child_socket,
-                set_up_outer(&child_socket, gateway, outer, topology, maps),
-            );
-        };
-        drop(child_socket);
-        let mapped = match gateway {
-            Some(_) => Ok(()),
-            None => outer.write(helper.pid),
-        };
-        let started = mapped.and_then(|()| parent_socket.send(DONE, &[]).map_err(setup_failure));
-        let collected = started.and_then(|()| receive_namespaces(&parent_socket, topology.nodes.len()));
-        drop(parent_socket);
-        process::wait(Some(helper.pid), ChildWaitOptions::default()).map_err(setup_failure)?;
-        collected
+        let helper = HelperProcess::start(new_namespaces, |parent| {
+            set_up_network(parent, gateway, &outer, topology, maps)
+        })
+        .map_err(|e| namespaces_refused("cannot create the network's user namespace", &e))?;
+        if gateway.is_none() {
+            outer.write(helper.pid())?;
+        }
+        Self::receive(helper, maps.len()).map_err(setup_failure)
+    }
+
+    /// Receives the descriptors that [`set_up_network`] sends.
+    fn receive(mut helper: HelperProcess, service_count: usize) -> io::Result<ServiceGroupNamespaces> {
+        let [outer, bridge_user, bridge] = helper.receive()?;
+        let (_, mut rules) = helper.receive_value()?;
+        let nodes = (0..service_count).map(|_| ServiceNamespaces::receive(&mut helper).map(Rc::new));
+        let nodes = nodes.collect::<io::Result<_>>()?;
+        helper.finish()?;
+        Ok(ServiceGroupNamespaces {
+            outer,
+            bridge_user,
+            bridge,
+            nodes,
+            _rules: rules.pop(),
+            outbound: None,
+            dns_server: None,
+        })
     }
 
     /// Connects the first service of `topology` that has no namespaces yet to the running network.
@@ -125,51 +136,33 @@ impl ServiceGroupNamespaces {
         topology: &ServiceNetworkTopology,
         maps: &ContainerIdMaps,
     ) -> Result<(), VaggaError> {
-        let (index, outer) = (self.nodes.len(), ids::maximal_maps()?);
-        let (parent_socket, child_socket) = FdPassingSocket::pair().map_err(setup_failure)?;
-        let ForkParentOrChild::Parent(helper) =
-            process::fork(NamespaceFlags::empty()).map_err(setup_failure)?
-        else {
-            let connect = || {
-                namespace::setns(self.outer.as_fd(), NamespaceFlags::USER)?;
-                let outer = current_maps(outer)?;
-                namespace::setns(self.bridge_user.as_fd(), NamespaceFlags::USER)?;
-                namespace::setns(self.bridge.as_fd(), NamespaceFlags::NET)?;
-                let mut bridge = NetlinkSocket::route()?;
-                let CreatedServiceNamespaces(ServiceNamespaces { user, net, uts }, socket) =
-                    create_service_namespaces(hostname(topology, index), maps, &outer)?;
-                attach_service(&mut bridge, index, topology, (net.as_fd(), socket))?;
-                bridge.wait_running(&ServiceNetworkTopology::bridge_port(index), LINK_UP_TIMEOUT)?;
-                child_socket.send(DONE, &[user.as_fd(), net.as_fd(), uts.as_fd()])
-            };
-            exit_helper(&child_socket, connect());
+        let index = self.nodes.len();
+        let connect = |parent: &HelperChannel| {
+            namespace::setns(self.outer.as_fd(), NamespaceFlags::USER)?;
+            let mut bridge = EnteredBridge::enter(self.bridge.as_fd())?;
+            let namespaces = bridge.connect_service(topology, index, maps)?;
+            bridge
+                .netlink
+                .wait_running(&ServiceNetworkTopology::bridge_port(index), LINK_UP_TIMEOUT)?;
+            namespaces.send(parent)
         };
-        drop(child_socket);
-        let _helper = NetworkHelperProcess(helper);
-        let (user, net, uts) = take_three_fds(&mut receive_from_helper(&parent_socket)?.into_iter())?;
-        self.nodes.push(Rc::new(ServiceNamespaces { user, net, uts }));
+        let mut helper = HelperProcess::start(NamespaceFlags::empty(), connect).map_err(setup_failure)?;
+        let namespaces = ServiceNamespaces::receive(&mut helper).map_err(setup_failure)?;
+        self.nodes.push(Rc::new(namespaces));
         Ok(())
     }
 
     /// Applies the `networks` and `internal` of all services to their namespaces.
     pub fn isolate(&self, topology: &ServiceNetworkTopology) -> Result<(), VaggaError> {
-        let (parent_socket, child_socket) = FdPassingSocket::pair().map_err(setup_failure)?;
-        let ForkParentOrChild::Parent(helper) =
-            process::fork(NamespaceFlags::empty()).map_err(setup_failure)?
-        else {
-            let apply = || {
-                namespace::setns(self.outer.as_fd(), NamespaceFlags::USER)?;
-                for (service, namespaces) in topology.nodes.iter().zip(&self.nodes) {
-                    namespace::setns(namespaces.net.as_fd(), NamespaceFlags::NET)?;
-                    isolation::apply(&mut NetlinkSocket::route()?, service, &topology.nodes)?;
-                }
-                child_socket.send(DONE, &[])
-            };
-            exit_helper(&child_socket, apply());
-        };
-        drop(child_socket);
-        let _helper = NetworkHelperProcess(helper);
-        receive_from_helper(&parent_socket).map(drop)
+        let helper = HelperProcess::start(NamespaceFlags::empty(), |_| {
+            namespace::setns(self.outer.as_fd(), NamespaceFlags::USER)?;
+            for (service, namespaces) in topology.nodes.iter().zip(&self.nodes) {
+                namespace::setns(namespaces.net.as_fd(), NamespaceFlags::NET)?;
+                isolation::apply(&mut NetlinkSocket::route()?, service, &topology.nodes)?;
+            }
+            Ok(())
+        });
+        helper.and_then(HelperProcess::finish).map_err(setup_failure)
     }
 
     /// Returns the namespaces in which the service at `index` is started.
@@ -197,133 +190,66 @@ impl ServiceGroupNamespaces {
     }
 }
 
-/// Receives the namespace file descriptors in the main vagga process, in the order in which the helper
-/// processes send them.
-fn receive_namespaces(from: &FdPassingSocket, nodes: usize) -> Result<ServiceGroupNamespaces, VaggaError> {
-    let next = || receive_from_helper(from).map(Vec::into_iter);
-    let rules = next()?.next();
-    let mut first = next()?;
-    let (outer, bridge_user, bridge) = take_three_fds(&mut first)?;
-    let mut spaces = ServiceGroupNamespaces {
-        outer,
-        bridge_user,
-        bridge,
-        nodes: Vec::with_capacity(nodes),
-        _rules: rules,
-        outbound: None,
-        dns_server: None,
-    };
-    for _ in 0..nodes {
-        let (user, net, uts) = take_three_fds(&mut next()?)?;
-        spaces.nodes.push(Rc::new(ServiceNamespaces { user, net, uts }));
-    }
-    next()?;
-    Ok(spaces)
-}
-
-/// Receives the file descriptors of a helper process's next message, or the error that the helper reports.
-pub(super) fn receive_from_helper(from: &FdPassingSocket) -> Result<Vec<OwnedFd>, VaggaError> {
-    match from.receive().map_err(setup_failure)? {
-        Some((text, _)) if text.first() == Some(&ERROR_PREFIX) => Err(helper_failure(
-            &String::from_utf8_lossy(text.get(1..).unwrap_or_default()),
-        )),
-        Some((_, fds)) => Ok(fds),
-        None => Err(helper_exited()),
-    }
-}
-
-pub(super) fn take_three_fds(
-    fds: &mut impl Iterator<Item = OwnedFd>,
-) -> Result<(OwnedFd, OwnedFd, OwnedFd), VaggaError> {
-    match (fds.next(), fds.next(), fds.next()) {
-        (Some(a), Some(b), Some(c)) => Ok((a, b, c)),
-        _ => Err(helper_exited()),
-    }
-}
-
-fn helper_exited() -> VaggaError {
-    helper_failure("the helper process exited unexpectedly")
+pub(super) fn setup_failure(e: io::Error) -> VaggaError {
+    VaggaError::new(format!("cannot create the network for the services: {e}"))
         .with_hint("run `vagga doctor` to check this host's network support")
 }
 
-/// Describes a failure of the helper process that configures the network.
-fn helper_failure(reason: &str) -> VaggaError {
-    VaggaError::new(format!("cannot create the network for the services: {reason}"))
-}
-
-pub(super) fn setup_failure(e: io::Error) -> VaggaError {
-    VaggaError::new(format!(
-        "cannot create the network for the services: {e}; check the process and open file limits \
-         (`ulimit -a`)"
-    ))
-}
-
-/// Exits a helper process. If `result` is an error, its message is first sent to `to`.
-pub(super) fn exit_helper(to: &FdPassingSocket, result: io::Result<()>) -> ! {
-    if let Err(e) = &result {
-        let mut text = vec![ERROR_PREFIX];
-        text.extend(e.to_string().bytes().take(1000));
-        let _ = to.send(&text, &[]);
-    }
-    process::exit_now(if result.is_ok() { 0 } else { exit::LAUNCHER.into() })
-}
-
-/// Creates the namespaces of the network bridge and connects them to the gateway network namespace. Then lets
-/// the helper process in the bridge's namespaces continue. Runs in the outermost user namespace of the
-/// service group.
-fn set_up_outer(
-    to: &FdPassingSocket,
+/// Creates the namespaces of the bridge and of all services, and sends them to `parent`. Without a gateway, this
+/// helper must have started in the group's outer user namespace.
+fn set_up_network(
+    parent: &HelperChannel,
     gateway: Option<&GatewayNamespaces>,
-    maps: ContainerIdMaps,
+    maps: &ContainerIdMaps,
     topology: &ServiceNetworkTopology,
     children: &[&ContainerIdMaps],
 ) -> io::Result<()> {
-    process::set_parent_death_signal(libc::SIGKILL)?;
-    wait_for_parent(to)?;
-    let maps = match gateway {
-        Some(gateway) => enter_gateway(gateway, maps)?,
-        None => maps,
-    };
-    let outer = open_current_namespace("user")?;
-    let (parent_socket, child_socket) = FdPassingSocket::pair()?;
-    let ForkParentOrChild::Parent(helper) = process::fork(NamespaceFlags::USER | NamespaceFlags::NET)? else {
-        drop(parent_socket);
-        exit_helper(
-            to,
-            set_up_bridge(&child_socket, to, outer.as_fd(), &maps, topology, children),
-        );
-    };
-    let method = method_inside(&maps.method);
-    namespace::write_maps(helper.pid, &maps.uid.identity(), &maps.gid.identity(), &method)?;
-    if gateway.is_some() {
-        let bridge = fs::File::open(format!("/proc/{}/ns/net", helper.pid))?;
-        let (uplink, rules) = connect_gateway(bridge.as_fd(), topology)?;
-        let rules: Vec<BorrowedFd> = rules.iter().map(AsFd::as_fd).collect();
-        to.send(DONE, &rules)?;
-        parent_socket.send(uplink.0.to_string().as_bytes(), &[])?;
-    } else {
-        to.send(DONE, &[])?;
-        parent_socket.send(DONE, &[])?;
+    if let Some(gateway) = gateway {
+        namespace::setns(gateway.user.as_fd(), NamespaceFlags::USER)?;
+        namespace::setns(gateway.net.as_fd(), NamespaceFlags::NET)?;
     }
-    process::wait(Some(helper.pid), ChildWaitOptions::default()).map(drop)
+    let [user, net] = create_bridge_namespaces(maps)?;
+    parent.send(&[
+        namespace::open("self", "user")?.as_fd(),
+        user.as_fd(),
+        net.as_fd(),
+    ])?;
+    let connection = gateway
+        .map(|_| connect_gateway(net.as_fd(), topology))
+        .transpose()?;
+    let rules = connection.as_ref().and_then(|(_, rules)| rules.as_ref());
+    parent.send(rules.map(AsFd::as_fd).as_slice())?;
+    let mut bridge = EnteredBridge::enter(net.as_fd())?;
+    create_bridge_device(&mut bridge.netlink, topology)?;
+    if let Some((uplink, _)) = connection {
+        connect_uplink(&mut bridge.netlink, uplink, topology)?;
+    }
+    for (index, child) in children.iter().enumerate() {
+        bridge.connect_service(topology, index, child)?.send(parent)?;
+    }
+    for index in 0..children.len() {
+        bridge
+            .netlink
+            .wait_running(&ServiceNetworkTopology::bridge_port(index), LINK_UP_TIMEOUT)?;
+    }
+    if !children.is_empty() {
+        bridge.netlink.wait_running(BRIDGE_DEVICE, LINK_UP_TIMEOUT)?;
+    }
+    Ok(())
 }
 
-/// Enters the namespaces of the gateway, which connects services to the host, and returns the UID and GID
-/// maps that apply there.
-fn enter_gateway(gateway: &GatewayNamespaces, maps: ContainerIdMaps) -> io::Result<ContainerIdMaps> {
-    namespace::setns(gateway.user.as_fd(), NamespaceFlags::USER)?;
-    namespace::setns(gateway.net.as_fd(), NamespaceFlags::NET)?;
-    current_maps(maps)
-}
-
-/// Replaces the UID and GID maps in `maps` with those of the current user namespace.
-pub(super) fn current_maps(maps: ContainerIdMaps) -> io::Result<ContainerIdMaps> {
-    let read = |name: &str| UserNamespaceIdMap::parse(&fs::read_to_string(format!("/proc/self/{name}"))?);
-    Ok(ContainerIdMaps {
-        uid: read("uid_map")?,
-        gid: read("gid_map")?,
-        ..maps
-    })
+/// Returns new user and network namespaces that have all IDs of the current user namespace.
+fn create_bridge_namespaces(maps: &ContainerIdMaps) -> io::Result<[OwnedFd; 2]> {
+    let [uids, gids] = UserNamespaceIdMap::read_both("self")?;
+    let namespaces = NamespaceFlags::USER | NamespaceFlags::NET;
+    let mut helper = namespace::create(namespaces, &["user", "net"], || Ok(()))?;
+    namespace::write_maps(
+        helper.pid(),
+        &uids.identity(),
+        &gids.identity(),
+        &method_inside(&maps.method),
+    )?;
+    helper.receive()
 }
 
 /// Creates a veth pair to a service group's bridge, and the packet filter rules that forward the group's
@@ -446,27 +372,7 @@ pub(super) fn table(name: String, chains: Vec<(NetfilterHook, Vec<NftablesRule>)
     }
 }
 
-/// Creates the bridge device, then creates each service's namespaces and connects them to the bridge. Runs in
-/// the bridge's own user and network namespaces.
-fn set_up_bridge(
-    from: &FdPassingSocket,
-    to: &FdPassingSocket,
-    outer: BorrowedFd<'_>,
-    maps: &ContainerIdMaps,
-    topology: &ServiceNetworkTopology,
-    children: &[&ContainerIdMaps],
-) -> io::Result<()> {
-    process::set_parent_death_signal(libc::SIGKILL)?;
-    let uplink = wait_for_parent(from)?;
-    to.send(
-        DONE,
-        &[
-            outer,
-            open_current_namespace("user")?.as_fd(),
-            open_current_namespace("net")?.as_fd(),
-        ],
-    )?;
-    let mut bridge = NetlinkSocket::route()?;
+fn create_bridge_device(bridge: &mut NetlinkSocket, topology: &ServiceNetworkTopology) -> io::Result<()> {
     bridge.set_up("lo", true)?;
     bridge.add_link(BRIDGE_DEVICE, NetworkDeviceKind::Bridge)?;
     bridge.set_hardware_address(BRIDGE_DEVICE, &BRIDGE_HARDWARE_ADDRESS)?;
@@ -477,108 +383,79 @@ fn set_up_bridge(
     if topology.has_dns_server {
         bridge.set_ipv4_option(BRIDGE_DEVICE, Ipv4DeviceSetting::RouteLocalnet, true)?;
     }
-    bridge.set_up(BRIDGE_DEVICE, true)?;
-    if let Some(uplink) = uplink {
-        connect_uplink(&mut bridge, uplink, topology)?;
-    }
-    for (index, child) in children.iter().enumerate() {
-        let CreatedServiceNamespaces(ServiceNamespaces { user, net, uts }, socket) =
-            create_service_namespaces(hostname(topology, index), child, maps)?;
-        attach_service(&mut bridge, index, topology, (net.as_fd(), socket))?;
-        to.send(DONE, &[user.as_fd(), net.as_fd(), uts.as_fd()])?;
-    }
-    for index in 0..children.len() {
-        bridge.wait_running(&ServiceNetworkTopology::bridge_port(index), LINK_UP_TIMEOUT)?;
-    }
-    if !children.is_empty() {
-        bridge.wait_running(BRIDGE_DEVICE, LINK_UP_TIMEOUT)?;
-    }
-    to.send(DONE, &[])
-}
-
-fn hostname(topology: &ServiceNetworkTopology, index: usize) -> &str {
-    topology.nodes.get(index).map_or("", |node| &node.hostname)
-}
-
-/// The newly created namespaces of a service, and a netlink socket in its network namespace.
-pub(super) struct CreatedServiceNamespaces(pub ServiceNamespaces, pub NetlinkSocket);
-
-/// Creates the namespaces of one service in a helper process, which sends their file descriptors and exits.
-pub(super) fn create_service_namespaces(
-    hostname: &str,
-    child: &ContainerIdMaps,
-    outer: &ContainerIdMaps,
-) -> io::Result<CreatedServiceNamespaces> {
-    let (parent_socket, child_socket) = FdPassingSocket::pair()?;
-    let namespaces = NamespaceFlags::USER | NamespaceFlags::NET | NamespaceFlags::UTS;
-    let ForkParentOrChild::Parent(helper) = process::fork(namespaces)? else {
-        drop(parent_socket);
-        exit_helper(&child_socket, send_service_namespaces(&child_socket, hostname));
-    };
-    drop(child_socket);
-    let (uid, gid) = (
-        translate_to_namespace(&child.uid, &outer.uid)?,
-        translate_to_namespace(&child.gid, &outer.gid)?,
-    );
-    namespace::write_maps(helper.pid, &uid, &gid, &method_inside(&child.method))?;
-    parent_socket.send(DONE, &[])?;
-    let response = parent_socket.receive()?;
-    process::wait(Some(helper.pid), ChildWaitOptions::default())?;
-    let helper_died =
-        || io::Error::other("the helper process that creates a service's namespaces exited unexpectedly");
-    let (text, fds) = response.ok_or_else(helper_died)?;
-    if text.first() == Some(&ERROR_PREFIX) {
-        let message = String::from_utf8_lossy(text.get(1..).unwrap_or_default()).into_owned();
-        return Err(io::Error::other(message));
-    }
-    let mut fds = fds.into_iter();
-    match (fds.next(), fds.next(), fds.next(), fds.next()) {
-        (Some(user), Some(net), Some(uts), Some(socket)) => Ok(CreatedServiceNamespaces(
-            ServiceNamespaces { user, net, uts },
-            NetlinkSocket::from(socket),
-        )),
-        _ => Err(helper_died()),
-    }
+    bridge.set_up(BRIDGE_DEVICE, true)
 }
 
 /// The sysctl that sets the lowest port that an unprivileged process can bind in a network namespace.
 const UNPRIVILEGED_PORT_START_SYSCTL: &str = "/proc/sys/net/ipv4/ip_unprivileged_port_start";
 
-/// Configures a service's new namespaces from inside and sends their file descriptors to the parent process.
-fn send_service_namespaces(to: &FdPassingSocket, hostname: &str) -> io::Result<()> {
-    process::set_parent_death_signal(libc::SIGKILL)?;
-    wait_for_parent(to)?;
-    nix::unistd::sethostname(hostname)?;
-    let mut socket = NetlinkSocket::route()?;
-    socket.set_up("lo", true)?;
-    // Allow any user in the service to bind any port, because server images rely on that. Kernels before 4.11
-    // lack this sysctl.
-    let _ = fs::write(UNPRIVILEGED_PORT_START_SYSCTL, "0");
-    let namespaces = [
-        open_current_namespace("user")?,
-        open_current_namespace("net")?,
-        open_current_namespace("uts")?,
-    ];
-    let [user, net, uts] = &namespaces;
-    to.send(DONE, &[user.as_fd(), net.as_fd(), uts.as_fd(), socket.as_fd()])
+/// The state of a helper process in the user and network namespaces of the bridge.
+pub(super) struct EnteredBridge {
+    pub netlink: NetlinkSocket,
+    /// The UID and GID maps of the outer user namespace, whose IDs are also those of the bridge.
+    outer_maps: [UserNamespaceIdMap; 2],
 }
 
-/// Creates the veth pair between the bridge and a service, and assigns the service's address and default
-/// route.
-fn attach_service(
-    bridge: &mut NetlinkSocket,
-    index: usize,
-    topology: &ServiceNetworkTopology,
-    (net, mut inside): (BorrowedFd<'_>, NetlinkSocket),
-) -> io::Result<()> {
-    let Some(node) = topology.nodes.get(index) else {
-        return Ok(());
-    };
-    let port = ServiceNetworkTopology::bridge_port(index);
-    let (peer, netns) = (SERVICE_DEVICE, Some(net));
-    bridge.add_link(&port, NetworkDeviceKind::Veth { peer, netns })?;
-    bridge.set_alias(&port, &node.name)?;
-    configure_link(bridge, &port, &mut inside, node.ip, topology.has_dns_server)
+impl EnteredBridge {
+    /// Enters the network namespace `net` and its owner. The caller must be in the outer user namespace.
+    pub fn enter(net: BorrowedFd<'_>) -> io::Result<EnteredBridge> {
+        let outer_maps = UserNamespaceIdMap::read_both("self")?;
+        namespace::setns(namespace::owner(net)?.as_fd(), NamespaceFlags::USER)?;
+        namespace::setns(net, NamespaceFlags::NET)?;
+        let netlink = NetlinkSocket::route()?;
+        Ok(EnteredBridge { netlink, outer_maps })
+    }
+
+    /// Returns the namespaces for a new service, and a netlink socket in its network namespace.
+    pub fn create_namespaces(
+        &self,
+        hostname: &str,
+        maps: &ContainerIdMaps,
+    ) -> io::Result<(ServiceNamespaces, NetlinkSocket)> {
+        let namespaces = NamespaceFlags::USER | NamespaceFlags::NET | NamespaceFlags::UTS;
+        let mut helper = HelperProcess::start(namespaces, |parent| {
+            nix::unistd::sethostname(hostname)?;
+            let mut socket = NetlinkSocket::route()?;
+            socket.set_up("lo", true)?;
+            // Allow any user in the service to bind any port, because server images rely on that. Kernels before
+            // 4.11 lack this sysctl.
+            let _ = fs::write(UNPRIVILEGED_PORT_START_SYSCTL, "0");
+            let [user, net, uts] = ["user", "net", "uts"].map(|name| namespace::open("self", name));
+            parent.send(&[user?.as_fd(), net?.as_fd(), uts?.as_fd(), socket.as_fd()])
+        })?;
+        let [outer_uids, outer_gids] = &self.outer_maps;
+        let uids = translate_to_namespace(&maps.uid, outer_uids)?;
+        let gids = translate_to_namespace(&maps.gid, outer_gids)?;
+        namespace::write_maps(helper.pid(), &uids, &gids, &method_inside(&maps.method))?;
+        let [user, net, uts, socket] = helper.receive()?;
+        Ok((ServiceNamespaces { user, net, uts }, socket.into()))
+    }
+
+    /// Creates the namespaces of the service at `index`, with a veth pair to the bridge, an address and routes.
+    fn connect_service(
+        &mut self,
+        topology: &ServiceNetworkTopology,
+        index: usize,
+        maps: &ContainerIdMaps,
+    ) -> io::Result<ServiceNamespaces> {
+        let node = topology.nodes.get(index).ok_or(io::ErrorKind::InvalidInput)?;
+        let (namespaces, mut inside) = self.create_namespaces(&node.hostname, maps)?;
+        let port = ServiceNetworkTopology::bridge_port(index);
+        let veth = NetworkDeviceKind::Veth {
+            peer: SERVICE_DEVICE,
+            netns: Some(namespaces.net.as_fd()),
+        };
+        self.netlink.add_link(&port, veth)?;
+        self.netlink.set_alias(&port, &node.name)?;
+        configure_link(
+            &mut self.netlink,
+            &port,
+            &mut inside,
+            node.ip,
+            topology.has_dns_server,
+        )?;
+        Ok(namespaces)
+    }
 }
 
 /// Connects the veth device `port` to the bridge, and gives its peer an address and routes.
@@ -602,18 +479,4 @@ pub(super) fn configure_link(
         })?;
     }
     inside.add_route(&NetworkRoute::default_via(BRIDGE_ADDRESS.into()))
-}
-
-/// Waits until the parent process has written this process's UID and GID maps. Returns the veth pair that
-/// connects the bridge to the gateway network namespace, if the parent sent one.
-fn wait_for_parent(from: &FdPassingSocket) -> io::Result<Option<GatewayUplink>> {
-    match from.receive()? {
-        Some((text, _)) => Ok(String::from_utf8_lossy(&text).parse().ok().map(GatewayUplink)),
-        None => Err(io::ErrorKind::BrokenPipe.into()),
-    }
-}
-
-/// Opens the namespace `name` of the current process.
-fn open_current_namespace(name: &str) -> io::Result<OwnedFd> {
-    fs::File::open(format!("/proc/self/ns/{name}")).map(OwnedFd::from)
 }

@@ -5,12 +5,12 @@
 //! reflinks where possible.
 
 use std::ffi::OsStr;
+use std::io;
 use std::path::{Path, PathBuf};
-use std::{fs, io};
 
 use common::container::{BindMountSource, MountOperation, MountPlan, RootfsBaseFilesystem};
 use sys::fs::{DirTreeCopyOptions, FileKind, FileLock, copy_tree, lock};
-use sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags};
+use sys::process::{self, HelperProcess, NamespaceFlags};
 use vagga_base::failure::{VaggaError, exit};
 use vagga_base::ids;
 use vagga_project::storage::{ContainerImage, ProjectStorage};
@@ -305,41 +305,10 @@ pub(super) fn remove(parent_dir: &ConfinedStoragePath, name: &Path) {
 /// user's subordinate IDs.
 fn remove_in_user_namespace(parent_dir: &ConfinedStoragePath, name: &Path) -> Result<(), String> {
     let maps = ids::maximal_maps().map_err(|e| e.report())?;
-    let (read, write) = process::pipe().map_err(|e| e.to_string())?;
-    match process::fork(NamespaceFlags::USER).map_err(|e| e.to_string())? {
-        ForkParentOrChild::Child => {
-            drop(write);
-            let mut byte = [0];
-            let started = matches!(io::Read::read(&mut fs::File::from(read), &mut byte), Ok(1));
-            let result = if started {
-                parent_dir.open().and_then(|root| root.remove_all(name))
-            } else {
-                Ok(())
-            };
-            process::exit_now(result.err().and_then(|e| e.raw_os_error()).unwrap_or(0))
-        }
-        ForkParentOrChild::Parent(child) => {
-            drop(read);
-            let mapped = maps.write(child.pid).map_err(|e| e.to_string());
-            let started = match &mapped {
-                Ok(()) => io::Write::write(&mut fs::File::from(write), b"x").map_err(|e| e.to_string()),
-                Err(_) => {
-                    drop(write);
-                    Ok(0)
-                }
-            };
-            let waited = process::wait(Some(child.pid), ChildWaitOptions::default());
-            mapped?;
-            started?;
-            match waited {
-                Ok(Some((_, ChildWaitStatus::Exited(0)))) => Ok(()),
-                Ok(Some((_, ChildWaitStatus::Exited(errno)))) => {
-                    Err(io::Error::from_raw_os_error(errno.into()).to_string())
-                }
-                other => Err(format!("{other:?}")),
-            }
-        }
-    }
+    let helper = HelperProcess::start(NamespaceFlags::USER, |_| parent_dir.open()?.remove_all(name))
+        .map_err(|e| e.to_string())?;
+    maps.write(helper.pid()).map_err(|e| e.to_string())?;
+    helper.finish().map_err(|e| e.to_string())
 }
 
 fn copy_error(path: &Path, e: &io::Error) -> VaggaError {

@@ -8,15 +8,15 @@
 
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
-use std::io::{self, Read, Write};
-use std::os::fd::{AsFd, OwnedFd};
+use std::io::{self, Read};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use nix::fcntl::OFlag;
-use sys::namespace::{owner, setns};
+use sys::namespace::{self, is_current, owner, setns};
 use sys::path::ConfinedRootDir;
 use sys::proc::{ProcPidStatFields, ProcfsReader, find_field, parse_numbers};
 use sys::process::{self, ChildProcess, ForkParentOrChild, NamespaceFlags};
@@ -110,7 +110,10 @@ fn supervise(
     let mut launcher = RunningCommandEventLoop::new(None, None)?;
     let mut group = ServiceGroupStateMachine::new(LauncherSupervisionMode::Single);
     group.add("command", ServiceSupervisionRules::default());
-    let mut starter = |_: &RunningCommandEventLoop, _: usize| start(&target, &exec).map_err(fail);
+    let mut starter = |_: &RunningCommandEventLoop, _: usize| {
+        let program = spawner::fork_through_helper(|| spawn(&target, &exec));
+        program.map(ContainerProcessHandle::without_init).map_err(fail)
+    };
     launcher.supervise(&mut group, &mut ServiceProcessTable::new(1, &mut starter))
 }
 
@@ -169,17 +172,16 @@ fn find_command_pid(proc: &mut ProcfsReader, init_pid: u32) -> io::Result<Option
 
 impl ProcessNamespacesToJoin {
     fn open(pid: u32) -> io::Result<ProcessNamespacesToJoin> {
-        let open = |name: &str| File::open(format!("/proc/{pid}/{name}"));
         let mut by_depth = Vec::new();
         for (name, kind) in NAMESPACE_KINDS {
-            let namespace = open(&format!("ns/{name}"))?;
-            if namespace_id(&namespace)? != namespace_id(&File::open(format!("/proc/self/ns/{name}"))?)? {
-                let user = File::from(owner(namespace.as_fd())?);
-                by_depth.push((nesting_depth(&user)?, user, Some((namespace, kind))));
+            let namespace = namespace::open(pid, name)?;
+            if !is_current(namespace.as_fd(), name)? {
+                let user = owner(namespace.as_fd())?;
+                by_depth.push((nesting_depth(user.as_fd())?, user, Some((namespace, kind))));
             }
         }
-        let user = open("ns/user")?;
-        by_depth.push((nesting_depth(&user)?, user, None));
+        let user = namespace::open(pid, "user")?;
+        by_depth.push((nesting_depth(user.as_fd())?, user, None));
         // Enter the outermost namespaces first. Entering a namespace requires capabilities in the user
         // namespace that owns it. A process loses those capabilities when it enters a nested user namespace.
         by_depth.sort_by_key(|(depth, ..)| *depth);
@@ -188,9 +190,9 @@ impl ProcessNamespacesToJoin {
         for (depth, user, namespace) in by_depth {
             if depth > current_depth {
                 current_depth = depth;
-                namespaces.push((user.into(), NamespaceFlags::USER));
+                namespaces.push((user, NamespaceFlags::USER));
             }
-            namespaces.extend(namespace.map(|(file, kind)| (file.into(), kind)));
+            namespaces.extend(namespace);
         }
         let status = std::fs::read(format!("/proc/{pid}/status"))?;
         let capabilities = |set| {
@@ -207,20 +209,11 @@ impl ProcessNamespacesToJoin {
 }
 
 /// Returns how many levels the user namespace `user` is nested below this process's user namespace.
-fn nesting_depth(user: &File) -> io::Result<usize> {
-    let own = namespace_id(&File::open("/proc/self/ns/user")?)?;
-    let mut ancestor = user.try_clone()?;
-    let mut depth = 0;
-    while namespace_id(&ancestor)? != own {
-        ancestor = owner(ancestor.as_fd())?.into();
-        depth += 1;
+fn nesting_depth(user: BorrowedFd<'_>) -> io::Result<usize> {
+    if is_current(user, "user")? {
+        return Ok(0);
     }
-    Ok(depth)
-}
-
-/// Returns the inode number that identifies `namespace`.
-fn namespace_id(namespace: &File) -> io::Result<u64> {
-    Ok(namespace.metadata()?.ino())
+    Ok(nesting_depth(owner(user)?.as_fd())? + 1)
 }
 
 fn parse_environ(text: &[u8]) -> Vec<(OsString, OsString)> {
@@ -232,28 +225,8 @@ fn parse_environ(text: &[u8]) -> Vec<(OsString, OsString)> {
     text.split(|b| *b == 0).filter_map(pair).collect()
 }
 
-/// Forks a short-lived helper process that enters the namespaces of `target` and calls `exec` in a child
-/// of this process.
-fn start(
-    target: &ProcessNamespacesToJoin,
-    exec: &dyn Fn() -> VaggaError,
-) -> io::Result<ContainerProcessHandle> {
-    let program = spawner::fork_through_helper(|pid_writer| {
-        spawn(target, exec, pid_writer).inspect_err(|e| {
-            common::report!(
-                "vagga: cannot enter the container: {e}; check with `vagga ps` that it is still running"
-            )
-        })
-    })?;
-    let program = program.ok_or_else(|| io::Error::other("see the error above"))?;
-    Ok(ContainerProcessHandle::without_init(program))
-}
-
-fn spawn(
-    target: &ProcessNamespacesToJoin,
-    exec: &dyn Fn() -> VaggaError,
-    mut pid_writer: File,
-) -> io::Result<()> {
+/// Enters the namespaces of `target`, calls `exec` in a new sibling process, and returns that sibling's PID.
+fn spawn(target: &ProcessNamespacesToJoin, exec: &dyn Fn() -> VaggaError) -> io::Result<i32> {
     // From here on, processes in the container can see this process, so block their access to it through
     // `/proc` and ptrace.
     descriptors::set_non_dumpable()?;
@@ -267,9 +240,8 @@ fn spawn(
         ..NamespaceFlags::empty().into()
     };
     match process::fork(options)? {
-        ForkParentOrChild::Parent(ChildProcess { pid, .. }) => pid_writer.write_all(&pid.to_ne_bytes()),
+        ForkParentOrChild::Parent(ChildProcess { pid, .. }) => Ok(pid),
         ForkParentOrChild::Child => {
-            drop(pid_writer);
             let failure = exec();
             common::report!("vagga: {}", failure.report());
             process::exit_now(failure.exit.into())

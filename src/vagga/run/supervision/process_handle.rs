@@ -8,11 +8,10 @@ use std::time::Instant;
 
 use common::service::Pid1Mode;
 use sys::poll;
-use sys::process::{self, ChildProcess, ChildWaitStatus};
+use sys::process::{self, ChildProcess, ChildWaitStatus, ScopedChild};
 
 use super::init_channel::{InitProcessChannel, InitToLauncherMessage, LauncherToInitMessage};
 use super::terminal::ControllingTerminal;
-use crate::network::helper_process::NetworkHelperProcess;
 use crate::planning::spec::VaggaProcessSpec;
 use crate::setup::service_record::ServiceRecord;
 
@@ -33,7 +32,7 @@ pub struct ContainerProcessHandle {
     stop_signal: Option<i32>,
     pub(super) has_healthcheck: bool,
     /// The process that publishes the ports of this service only.
-    pub(super) port_forwarder: Option<NetworkHelperProcess>,
+    pub(super) port_forwarder: Option<ScopedChild>,
     pub(super) moved_ports: BTreeMap<u16, u16>,
     pub(super) record: Option<ServiceRecord>,
 }

@@ -11,6 +11,7 @@ use std::rc::Rc;
 
 use common::service::ServiceRestartPolicy;
 use sys::fs::FileLock;
+use sys::process::ScopedChild;
 use sys::process::signal_by_name;
 use vagga_base::anonymous_volume::AnonymousVolumeOwner;
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
@@ -28,7 +29,6 @@ use super::output::ServiceStdinSource;
 use super::update::GroupUpdate;
 use crate::inode_of;
 use crate::network::forward::PublishedPorts;
-use crate::network::helper_process::NetworkHelperProcess;
 use crate::network::namespaces::JoinableNetworkNamespaces;
 use crate::network::setup::ServiceGroupNamespaces;
 use crate::network::topology::shared_hosts;
@@ -422,7 +422,7 @@ fn no_such_service() -> VaggaError {
 pub(super) fn forward_ports(
     ports: PublishedPorts,
     namespaces: &ServiceGroupNamespaces,
-) -> Result<Option<NetworkHelperProcess>, VaggaError> {
+) -> Result<Option<ScopedChild>, VaggaError> {
     let forwarder = namespaces
         .bridge_namespaces()
         .and_then(|bridge| ports.forward(&bridge));

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use sys::fs::FileKind;
 use sys::path::ConfinedRootDir;
-use sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags};
+use sys::process::{self, ChildWaitStatus, ForkParentOrChild, NamespaceFlags};
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
 use vagga_project::config::{ServiceSpec, VaggaProject, VaggaVolumeConfig};
 
@@ -49,8 +49,8 @@ fn in_child_process(action: &str, work: impl FnOnce() -> Result<u8, VaggaError>)
                 .into(),
         );
     };
-    match process::wait(Some(child.pid), ChildWaitOptions::default()).with_action(action)? {
-        Some((_, ChildWaitStatus::Exited(0))) => Ok(()),
+    match child.wait().with_action(action)? {
+        ChildWaitStatus::Exited(0) => Ok(()),
         _ => Err(VaggaError::new(format!("cannot {action}; see the output above"))),
     }
 }

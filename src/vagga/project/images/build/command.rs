@@ -11,7 +11,6 @@ use vagga_base::failure::{IoErrorContextExt, VaggaError};
 
 use super::builder::{ImageBuilder, NO_BASE_SYSTEM_HINT};
 use super::guest::{self, BuildCommandLauncher, BuildCommandOutput};
-use super::network;
 use crate::container::host_integration;
 
 /// If this environment variable is set and not empty, error messages for failed commands include the
@@ -214,7 +213,7 @@ impl ImageBuilder<'_> {
         let search_path = environ.get("PATH").map(String::as_str).unwrap_or_default();
         let program = guest::find_program(&self.root, Path::new(name), search_path)?;
         if c.isolate_network && self.network.is_none() {
-            self.network = Some(network::create_isolated_namespace()?);
+            self.network = Some(guest::create_isolated_network()?);
         }
         let mut revealed = BTreeMap::new();
         for (name, value) in environ {

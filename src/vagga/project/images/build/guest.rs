@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 use common::container::{BindMountSource, MountOperation, MountPlan, RootfsBaseFilesystem, dev};
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags};
-use sys::{namespace, poll, seccomp, tty};
+use sys::{loopback, namespace, poll, seccomp, tty};
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
 use vagga_base::ids::{CommandUidAndGids, ContainerIdMaps, lock_mounts, privileges};
 use vagga_base::sandbox;
@@ -118,12 +118,11 @@ impl BuildCommandLauncher<'_> {
                 File::from(errors)
                     .read_to_end(&mut reason)
                     .with_action("read the output of the build command")?;
-                let wait_result = process::wait(Some(child.pid), ChildWaitOptions::default())
-                    .with_action("wait for the build command")?;
+                let status = child.wait().with_action("wait for the build command")?;
                 if !reason.is_empty() {
                     return Err(VaggaError::new(String::from_utf8_lossy(&reason).into_owned()));
                 }
-                let code = wait_result.map_or(0, |(_, status)| status.exit_code());
+                let code = status.exit_code();
                 Ok(BuildCommandOutput { code, output })
             }
         }
@@ -260,6 +259,16 @@ impl BuildCommandLauncher<'_> {
     }
 }
 
+/// Creates the network namespace that all `!RunAs` steps with `isolate-network` share. It has only a loopback
+/// interface.
+pub(super) fn create_isolated_network() -> Result<OwnedFd, VaggaError> {
+    let [net] = namespace::create(NamespaceFlags::NET, &["net"], loopback::up)
+        .and_then(|mut helper| helper.receive())
+        .with_action("create an isolated network")
+        .map_err(|e| e.or_hint("run `vagga doctor` to check this host's network support"))?;
+    Ok(net)
+}
+
 /// Returns whether this process has a controlling terminal, which a shell on the host may also read from.
 /// Checks `/dev/tty` because the standard streams may be redirected.
 fn has_terminal() -> bool {
@@ -290,12 +299,8 @@ fn wait_for(command: i32) -> i32 {
 /// shell exits before its children, which may still need to remove a lock or finish writing a cache file.
 fn wait_for_remaining_processes() {
     let deadline = Instant::now() + sandbox::DEFAULT_GRACE_PERIOD;
-    let nohang = || ChildWaitOptions {
-        nohang: true,
-        ..ChildWaitOptions::default()
-    };
     while Instant::now() < deadline {
-        match process::wait(None, nohang()) {
+        match process::wait(None, ChildWaitOptions::NONBLOCKING) {
             Ok(Some(_)) => {}
             Ok(None) => thread::sleep(Duration::from_millis(10)),
             Err(_) => return,

@@ -19,7 +19,6 @@ mod layering;
 mod lifecycle;
 pub mod mounted_sources;
 mod mounts;
-mod network;
 mod output_tail;
 pub mod progress;
 mod pull;

@@ -5,18 +5,15 @@
 //! Unless vagga runs as root, these files are deleted by a child process in a user namespace that maps all
 //! available IDs.
 
-use std::fs::{self, File};
-use std::io::{self, Read, Write};
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use common::cli::output::{print, replace_line};
 use sys::fs::{FileLock, lock, remove_tree};
-use sys::process::{
-    self, ChildProcess, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags,
-};
+use sys::process::{self, HelperProcess, NamespaceFlags};
 use sys::tty;
-use vagga_base::ids::{self, ContainerIdMaps};
+use vagga_base::ids;
 use vagga_base::sandbox::{ContainerSetupStage, hint_for};
 
 use super::select::PathRemovalCandidate;
@@ -26,9 +23,6 @@ use crate::storage::ProjectStorage;
 /// Name prefix of directories that are being removed. If this process is killed during a removal, `vagga
 /// clean --tmp` deletes them later.
 const PENDING_REMOVAL_PREFIX: &str = ".tmp.clean.";
-
-/// Exit code of the child process when it lacks permission to remove a file.
-const EXIT_PERMISSION_DENIED: u8 = 2;
 
 /// Removes files for `vagga clean`, or only prints them in a dry run.
 #[derive(Debug, Clone, Copy)]
@@ -204,20 +198,17 @@ pub fn remove_trees(paths: &[PathBuf]) -> Result<(), VaggaError> {
         return remove_directly(paths).map_err(|e| removal_failure(e.to_string()));
     }
     let maps = ids::maximal_maps()?;
-    let pipes = process::pipe().and_then(|go| Ok((go, process::pipe()?)));
-    let ((go_read, go), (report, report_write)) = pipes.map_err(|e| removal_failure(e.to_string()))?;
-    match process::fork(NamespaceFlags::USER) {
-        Ok(ForkParentOrChild::Child) => {
-            drop((go, report));
-            process::exit_now(remove_in_child(
-                paths,
-                File::from(go_read),
-                File::from(report_write),
-            ))
-        }
-        Ok(ForkParentOrChild::Parent(child)) => {
-            drop((go_read, report_write));
-            supervise_removal(&maps, &child, File::from(go), File::from(report))
+    let remove = || process::set_ids(0, 0, None).and_then(|()| remove_directly(paths));
+    match HelperProcess::start(NamespaceFlags::USER, |_| remove()) {
+        Ok(helper) => {
+            maps.write(helper.pid())?;
+            helper.finish().map_err(|e| match e.kind() {
+                io::ErrorKind::PermissionDenied => removal_failure(e.to_string()).with_hint(
+                    "the files probably belong to container user IDs that /etc/subuid no longer assigns to you; \
+                     remove them with `sudo rm -r`",
+                ),
+                _ => removal_failure(e.to_string()),
+            })
         }
         // A user namespace cannot be created, so remove the files directly. Without user namespaces, the user
         // cannot have created any files that belong to subordinate IDs.
@@ -228,58 +219,6 @@ pub fn remove_trees(paths: &[PathBuf]) -> Result<(), VaggaError> {
                 None => failure,
             }
         }),
-    }
-}
-
-/// Writes the UID and GID maps of the child process that removes files. Then signals the child to start, and
-/// waits for its result.
-fn supervise_removal(
-    maps: &ContainerIdMaps,
-    child: &ChildProcess,
-    mut go: File,
-    mut report: File,
-) -> Result<(), VaggaError> {
-    let io = |e: io::Error| removal_failure(e.to_string());
-    let written = maps.write(child.pid);
-    if written.is_ok() {
-        go.write_all(b"g").map_err(io)?;
-    }
-    drop(go);
-    let mut text = String::new();
-    report.read_to_string(&mut text).map_err(io)?;
-    let status = process::wait(Some(child.pid), ChildWaitOptions::default()).map_err(io)?;
-    written?;
-    match status {
-        Some((_, ChildWaitStatus::Exited(0))) => Ok(()),
-        _ if text.is_empty() => Err(removal_failure(
-            "the process that removes files exited unexpectedly; some files may remain, so run \
-                 the command again"
-                .to_string(),
-        )),
-        Some((_, ChildWaitStatus::Exited(EXIT_PERMISSION_DENIED))) => Err(removal_failure(text).with_hint(
-            "the files probably belong to container user IDs that /etc/subuid no longer assigns to you; \
-             remove them with `sudo rm -r`",
-        )),
-        _ => Err(removal_failure(text)),
-    }
-}
-
-/// Removes `paths`. Runs in a child process inside a new user namespace, and returns the exit code for that
-/// process.
-fn remove_in_child(paths: &[PathBuf], mut go: File, mut report: File) -> i32 {
-    let result = process::set_parent_death_signal(libc::SIGKILL)
-        .and_then(|()| go.read_exact(&mut [0]))
-        .and_then(|()| process::set_ids(0, 0, None))
-        .and_then(|()| remove_directly(paths));
-    match result {
-        Ok(()) => 0,
-        Err(e) => {
-            let _ = report.write_all(e.to_string().as_bytes());
-            match e.kind() {
-                io::ErrorKind::PermissionDenied => EXIT_PERMISSION_DENIED.into(),
-                _ => 1,
-            }
-        }
     }
 }
 

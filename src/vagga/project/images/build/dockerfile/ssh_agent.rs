@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use sys::path::ConfinedRootDir;
 use sys::poll;
-use sys::process::{self, ChildProcess, ChildWaitOptions, ForkParentOrChild, NamespaceFlags};
+use sys::process::{self, ForkParentOrChild, NamespaceFlags, ScopedChild};
 use vagga_base::failure::VaggaError;
 
 use crate::container::host_integration::SSH_AGENT_VARIABLE;
@@ -55,7 +55,9 @@ pub fn find(
 }
 
 /// The relay process, which is killed on drop.
-pub struct SshAgentRelay(ChildProcess);
+pub struct SshAgentRelay {
+    _process: ScopedChild,
+}
 
 impl SshAgentRelay {
     /// Creates the socket `target` in `root`, and relays its connections to `agent`.
@@ -65,21 +67,15 @@ impl SshAgentRelay {
         let dir = PathBuf::from(format!("/proc/self/fd/{}", entry.dir().as_raw_fd()));
         let listener = UnixListener::bind(dir.join(entry.name))?;
         match process::fork(NamespaceFlags::empty())? {
-            ForkParentOrChild::Parent(child) => Ok(SshAgentRelay(child)),
+            ForkParentOrChild::Parent(child) => Ok(SshAgentRelay {
+                _process: ScopedChild(child),
+            }),
             ForkParentOrChild::Child => {
                 if let Err(e) = relay(&listener, agent) {
                     log::warn!("cannot relay the SSH agent {agent:?}: {e}; check it with `ssh-add -l`");
                 }
                 process::exit_now(1)
             }
-        }
-    }
-}
-
-impl Drop for SshAgentRelay {
-    fn drop(&mut self) {
-        if self.0.signal(libc::SIGKILL).is_ok() {
-            let _ = process::wait(Some(self.0.pid), ChildWaitOptions::default());
         }
     }
 }
