@@ -2,10 +2,12 @@
 
 use std::io;
 use std::mem;
-use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 
+use nix::fcntl::OFlag;
 use nix::sys::termios::{LocalFlags, OutputFlags, SetArg, tcgetattr, tcsetattr};
 
+use crate::path::ConfinedRootDir;
 use crate::process::{change_mask, check_errno, set_mask};
 
 /// Returns `true` if `fd` refers to a terminal.
@@ -32,9 +34,20 @@ pub fn give_up_controlling(fd: BorrowedFd<'_>) -> io::Result<()> {
     check_errno(unsafe { libc::ioctl(fd.as_raw_fd(), libc::TIOCNOTTY) })
 }
 
+/// Creates a pseudo-terminal in the `/dev/pts` of the container `root`. Returns its master and its slave.
+pub fn open_in(root: &ConfinedRootDir) -> io::Result<(OwnedFd, OwnedFd)> {
+    let master = root.open_with(
+        "/dev/pts/ptmx",
+        OFlag::O_RDWR | OFlag::O_NOCTTY | OFlag::O_NOFOLLOW,
+        0,
+    )?;
+    let slave = open_slave(master.as_fd())?;
+    Ok((master, slave))
+}
+
 /// Unlocks and opens the slave of the pseudo-terminal `master`, without looking up a path (`TIOCGPTPEER`,
 /// Linux 4.13). Fails with `ENOTTY` if `master` is another kind of file.
-pub fn open_slave(master: BorrowedFd<'_>) -> io::Result<OwnedFd> {
+fn open_slave(master: BorrowedFd<'_>) -> io::Result<OwnedFd> {
     // SAFETY: integer argument only.
     check_errno(unsafe { libc::unlockpt(master.as_raw_fd()) })?;
     let flags = libc::O_RDWR | libc::O_NOCTTY | libc::O_CLOEXEC;

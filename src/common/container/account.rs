@@ -6,6 +6,7 @@ use serde_derive::{Deserialize, Serialize};
 use sys::path::ConfinedRootDir;
 use sys::user::{EtcGroupEntry, PasswdEntry, parse_group, parse_passwd};
 
+pub const PASSWD_PATH: &str = "/etc/passwd";
 /// Maximum number of bytes read from `/etc/passwd` or `/etc/group`.
 const MAX_FILE_BYTES: u64 = 1 << 20;
 
@@ -22,28 +23,46 @@ pub struct ImageUserAccount {
 }
 
 impl ImageUserAccount {
+    /// Returns the first entry of `uid` in the content of a `passwd` file, without supplementary groups.
+    pub fn from_passwd(passwd: &[u8], uid: u32) -> Option<ImageUserAccount> {
+        let entry = parse_passwd(passwd).into_iter().find(|user| user.uid == uid)?;
+        Some(ImageUserAccount {
+            uid,
+            gid: entry.gid,
+            groups: Vec::new(),
+            home: usable_home(&entry),
+        })
+    }
+
     /// Looks up `spec`, of the form `USER[:GROUP]`, in the image whose root directory is `root`. Each part is
     /// a name or a numeric ID. An empty string means the root user.
     ///
     /// Returns an error message if the user or group does not exist.
     pub fn find(root: &ConfinedRootDir, spec: &str) -> Result<ImageUserAccount, String> {
         let spec = if spec.is_empty() { "0" } else { spec };
-        // A missing `/etc/passwd` or `/etc/group` is treated as empty, so only numeric IDs can then be
-        // resolved.
-        let read = |path: &str| {
-            let mut text = Vec::new();
-            let file = root.open_read(path);
-            let _ = file.and_then(|file| file.take(MAX_FILE_BYTES).read_to_end(&mut text));
-            text
-        };
-        let (users, groups) = (
-            parse_passwd(&read("/etc/passwd")),
-            parse_group(&read("/etc/group")),
-        );
+        let users = parse_passwd(&read_or_empty(root, PASSWD_PATH));
+        let groups = parse_group(&read_or_empty(root, "/etc/group"));
         resolve_account(spec, &users, &groups).map_err(|missing| {
             format!("the image has no {missing}; create it in an earlier build step, or use a numeric ID")
         })
     }
+}
+
+/// Returns the home directory that the image in `root` has for `uid`.
+pub fn home_of(root: &ConfinedRootDir, uid: u32) -> Option<String> {
+    ImageUserAccount::from_passwd(&read_or_empty(root, PASSWD_PATH), uid)?.home
+}
+
+/// A missing `/etc/passwd` or `/etc/group` counts as empty, so only numeric IDs can then be resolved.
+fn read_or_empty(root: &ConfinedRootDir, path: &str) -> Vec<u8> {
+    let mut text = Vec::new();
+    let file = root.open_read(path);
+    let _ = file.and_then(|file| file.take(MAX_FILE_BYTES).read_to_end(&mut text));
+    text
+}
+
+fn usable_home(user: &PasswdEntry) -> Option<String> {
+    Some(user.home.clone()).filter(|home| home.starts_with('/') && !home.contains('\0'))
 }
 
 /// Resolves `USER[:GROUP]` against the given users and groups. Without `GROUP`, the user gets its primary and
@@ -64,9 +83,7 @@ fn resolve_account(
         .or_else(|| users.iter().find(|user| Some(user.uid) == numeric_id));
     let uid = passwd_entry.map(|user| user.uid).or(numeric_id);
     let uid = uid.ok_or_else(|| format!("user {name:?}"))?;
-    let home = passwd_entry
-        .map(|user| user.home.clone())
-        .filter(|home| !home.is_empty());
+    let home = passwd_entry.and_then(usable_home);
     if let Some(group) = group {
         let named = groups.iter().find(|g| g.name == group).map(|g| g.gid);
         let gid = named.or_else(|| group.parse().ok());
@@ -90,6 +107,15 @@ fn resolve_account(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_home_directory_comes_from_the_first_entry_and_is_absolute() {
+        let text =
+            b"\n+::\nweb:x:33:33::/srv/web:\nother:x:33:33::/other:/bin/sh\nbare:x:7\nodd:x:8:8::home:";
+        let home = |uid| ImageUserAccount::from_passwd(text, uid)?.home;
+        assert_eq!(home(33).as_deref(), Some("/srv/web"));
+        assert_eq!((home(3), home(7), home(8)), (None, None, None));
+    }
 
     #[test]
     fn resolves_users_by_name_and_id() {

@@ -10,6 +10,8 @@ pub mod dev;
 pub mod enter;
 pub mod overrides;
 pub mod plan;
+pub mod program;
+pub mod rlimit;
 pub mod sysctl;
 
 pub use enter::{MountOpError, PreparedMountPlan, replace_procfs, show_descriptors_as_pid1};

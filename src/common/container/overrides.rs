@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use serde_derive::{Deserialize, Serialize};
 
+use super::account::ImageUserAccount;
 use crate::cli::{CliOption, option, options};
 
 /// The environment variable that passes [`ServiceSettingOverrides`] as JSON between the programs of a node. Every
@@ -56,6 +57,19 @@ pub struct ServiceSettingOverrides {
 impl ServiceSettingOverrides {
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
+    }
+
+    /// Returns whether `account`, to which `user` has resolved, replaces the IDs of a service that runs as
+    /// `service_uid`. Naming the service's own user keeps its groups.
+    pub fn replaces_ids(&self, account: &ImageUserAccount, service_uid: u32) -> bool {
+        account.uid != service_uid || self.user.as_ref().is_some_and(|user| user.contains(':'))
+    }
+
+    /// Returns the variables to set, in order. Another user gets its own `HOME`, unless `environ` sets one.
+    pub fn variables(&self, account: Option<&ImageUserAccount>, service_uid: u32) -> Vec<(String, String)> {
+        let other_user = account.filter(|account| account.uid != service_uid);
+        let home = other_user.map(|account| ("HOME".into(), account.home.as_deref().unwrap_or("/").into()));
+        home.into_iter().chain(self.environ.clone()).collect()
     }
 
     /// Returns the overrides in [`OVERRIDES_VARIABLE`] if no option has set any.

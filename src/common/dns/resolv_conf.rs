@@ -1,6 +1,14 @@
 //! Reads and edits resolv.conf(5) files.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
+
+/// The stub listener of systemd-resolved. It serves local programs and drops queries from other sources.
+pub const RESOLVED_STUB: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 53);
+/// The proxy listener of systemd-resolved, which accepts queries redirected by a packet filter. Older
+/// versions do not listen here.
+pub const RESOLVED_PROXY: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 54);
+/// The file that lists the upstream servers of systemd-resolved. See systemd-resolved.service(8).
+pub const RESOLVED_UPSTREAM_CONF: &str = "/run/systemd/resolve/resolv.conf";
 
 /// Returns the addresses of the `nameserver` lines.
 pub fn servers(text: &str) -> impl Iterator<Item = IpAddr> + '_ {

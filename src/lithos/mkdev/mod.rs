@@ -60,18 +60,15 @@ fn create_missing_dirs(dir: &Path) -> Result<Vec<PathBuf>, String> {
 /// Creates all entries in `dir`, relative to its directory descriptor.
 fn create_entries(dir: &Path) -> Result<Vec<String>, String> {
     let root = ConfinedRootDir::open(dir).map_err(|e| format!("cannot open {dir:?}: {e}"))?;
-    if let Some(name) = nodes::DEV_ENTRIES
-        .iter()
-        .map(|n| n.name)
-        .find(|name| root.exists(name))
-    {
+    let entries = nodes::entries();
+    if let Some(name) = entries.iter().map(|n| n.name).find(|name| root.exists(name)) {
         return Err(format!(
             "{:?} already exists, so nothing was created; use an empty directory",
             dir.join(name)
         ));
     }
     let mut created: Vec<&nodes::ContainerDevNode> = Vec::new();
-    for node in nodes::DEV_ENTRIES {
+    for node in &entries {
         if let Err(e) = node.create(&root) {
             created.iter().rev().for_each(|node| node.remove(&root));
             return Err(format!(

@@ -1,7 +1,8 @@
-//! The entries of a container's `/dev`. The device numbers are from `devices.txt` in the kernel's admin
-//! guide.
+//! The entries of a container's `/dev`.
 
 use std::path::Path;
+
+use common::container::dev::{DEV_DIRECTORIES, DEV_SYMLINKS, REQUIRED_DEVICES};
 
 /// The type of an entry in a container's `/dev`.
 pub enum DevNodeKind {
@@ -42,23 +43,11 @@ impl ContainerDevNode {
     }
 }
 
-const fn node(name: &'static str, kind: DevNodeKind) -> ContainerDevNode {
-    ContainerDevNode { name, kind }
+/// Returns all entries, in creation order.
+pub fn entries() -> Vec<ContainerDevNode> {
+    let devices = REQUIRED_DEVICES.map(|(name, major, minor)| (name, DevNodeKind::Device(major, minor)));
+    let dirs = DEV_DIRECTORIES.map(|(name, mode)| (name, DevNodeKind::Dir(mode)));
+    let links = DEV_SYMLINKS.map(|(name, target)| (name, DevNodeKind::Link(target)));
+    let all = devices.into_iter().chain(dirs).chain(links);
+    all.map(|(name, kind)| ContainerDevNode { name, kind }).collect()
 }
-
-/// All entries, in creation order.
-pub const DEV_ENTRIES: &[ContainerDevNode] = &[
-    node("null", DevNodeKind::Device(1, 3)),
-    node("zero", DevNodeKind::Device(1, 5)),
-    node("full", DevNodeKind::Device(1, 7)),
-    node("random", DevNodeKind::Device(1, 8)),
-    node("urandom", DevNodeKind::Device(1, 9)),
-    node("tty", DevNodeKind::Device(5, 0)),
-    node("pts", DevNodeKind::Dir(0o755)),
-    node("shm", DevNodeKind::Dir(0o1777)),
-    node("ptmx", DevNodeKind::Link("pts/ptmx")),
-    node("fd", DevNodeKind::Link("/proc/self/fd")),
-    node("stdin", DevNodeKind::Link("/proc/self/fd/0")),
-    node("stdout", DevNodeKind::Link("/proc/self/fd/1")),
-    node("stderr", DevNodeKind::Link("/proc/self/fd/2")),
-];

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use common::container::rlimit::to_kernel_value;
 use nix::sys::resource::{RLIM_INFINITY, Resource};
 
 use super::SandboxPolicyViolation;
@@ -35,10 +36,6 @@ impl fmt::Display for EffectiveRlimit {
         });
         write!(f, "rlimit {} soft={soft} hard={hard}", self.name)
     }
-}
-
-fn to_kernel_value(configured: i64) -> u64 {
-    u64::try_from(configured).unwrap_or(RLIM_INFINITY)
 }
 
 pub fn effective_rlimits(sandbox: &SandboxConfig, container: &LithosContainerConfig) -> Vec<EffectiveRlimit> {

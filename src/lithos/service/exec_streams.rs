@@ -8,7 +8,6 @@ use std::io::{self, Read, Write};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::time::Instant;
 
-use nix::fcntl::OFlag;
 use nix::sys::termios::{SetArg, Termios, cfmakeraw, tcgetattr, tcsetattr};
 use sys::descriptors::{close_all_but, share_pipe};
 use sys::path::ConfinedRootDir;
@@ -47,16 +46,8 @@ impl ExecStreamRelay {
     /// Like `with_pipes`, with a new terminal that belongs to the host user `uid`. The terminal is created in
     /// the container of `init_pid`, so that the program finds it in `/dev/pts`.
     pub fn with_terminal(init_pid: i32, uid: u32) -> io::Result<(ExecStreamRelay, [OwnedFd; 3])> {
-        let open = || {
-            let root = ConfinedRootDir::open(format!("/proc/{init_pid}/root"))?;
-            let master = root.open_with(
-                "/dev/pts/ptmx",
-                OFlag::O_RDWR | OFlag::O_NOCTTY | OFlag::O_NOFOLLOW,
-                0,
-            )?;
-            io::Result::Ok((tty::open_slave(master.as_fd())?, master))
-        };
-        let (slave, master) = open().map_err(|e| {
+        let root = ConfinedRootDir::open(format!("/proc/{init_pid}/root"));
+        let (master, slave) = root.and_then(|root| tty::open_in(&root)).map_err(|e| {
             io::Error::other(format!(
                 "cannot create a terminal in the container's /dev/pts: {e}; redirect standard input to run without one"
             ))

@@ -5,6 +5,7 @@
 
 use std::path::Path;
 
+use common::container::account::{ImageUserAccount, PASSWD_PATH};
 use sys::fs::FileKind;
 use sys::path::ConfinedRootDir;
 
@@ -12,8 +13,6 @@ use crate::config::LithosContainerConfig;
 use crate::image;
 use crate::knot::planning::spec::GeneratedContainerFile;
 use crate::policy::ContainerUidAndGid;
-
-const PASSWD: &str = "/etc/passwd";
 
 /// The result of looking up the container's user in the image's `/etc/passwd`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -33,11 +32,10 @@ impl ContainerUserAccount {
         container: &LithosContainerConfig,
         ids: ContainerUidAndGid,
     ) -> ContainerUserAccount {
-        let Ok((_, text)) = image::read(image, Path::new(PASSWD)) else {
+        let Ok((_, text)) = image::read(image, Path::new(PASSWD_PATH)) else {
             return ContainerUserAccount::default();
         };
-        if let Some(line) = find_entry(&text, ids.uid) {
-            let home = home_dir(line);
+        if let Some(ImageUserAccount { home, .. }) = ImageUserAccount::from_passwd(&text, ids.uid) {
             return ContainerUserAccount { home, passwd: None };
         }
         // A copy of `/etc/passwd` with an entry for the user can be mounted over the original. Do that only
@@ -47,32 +45,17 @@ impl ContainerUserAccount {
         let is_world_readable = metadata
             .is_some_and(|metadata| metadata.kind() == FileKind::File && metadata.permissions() & 0o4 != 0);
         let mut mount_points = container.volumes.keys();
-        let is_on_volume = mount_points.any(|point| Path::new(PASSWD).starts_with(point));
+        let is_on_volume = mount_points.any(|point| Path::new(PASSWD_PATH).starts_with(point));
         let passwd = (is_world_readable && !is_on_volume).then(|| GeneratedContainerFile {
             // The `.lithos-` prefix avoids name clashes with files that the service stores in the container's
             // state directory.
             name: ".lithos-passwd",
-            target: Some(PASSWD.into()),
+            target: Some(PASSWD_PATH.into()),
             mode: 0o644,
             content: append_user(text, ids),
         });
         ContainerUserAccount { home: None, passwd }
     }
-}
-
-fn fields(line: &[u8]) -> impl Iterator<Item = &[u8]> {
-    line.split(|b| *b == b':')
-}
-
-fn find_entry(text: &[u8], uid: u32) -> Option<&[u8]> {
-    let uid = uid.to_string();
-    let mut lines = text.split(|b| *b == b'\n');
-    lines.find(|line| fields(line).nth(2) == Some(uid.as_bytes()))
-}
-
-fn home_dir(line: &[u8]) -> Option<String> {
-    let home = std::str::from_utf8(fields(line).nth(5)?).ok()?;
-    (home.starts_with('/') && !home.contains('\0')).then(|| home.into())
 }
 
 fn append_user(mut text: Vec<u8>, ContainerUidAndGid { uid, gid }: ContainerUidAndGid) -> Vec<u8> {
@@ -86,15 +69,6 @@ fn append_user(mut text: Vec<u8>, ContainerUidAndGid { uid, gid }: ContainerUidA
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn uses_first_entry_of_user() {
-        let text = b"root:x:0:0:root:/root:/bin/sh\n\n+::\nweb:x:33:33::/srv/web:\nother:x:33:33::/other:/bin/sh\nbare:x:7\nodd:x:8:8::home:";
-        let home = |uid| find_entry(text, uid).and_then(home_dir);
-        assert_eq!(home(0).as_deref(), Some("/root"));
-        assert_eq!(home(33).as_deref(), Some("/srv/web"));
-        assert_eq!((home(3), home(7), home(8)), (None, None, None));
-    }
 
     #[test]
     fn appends_user_on_separate_line() {

@@ -7,6 +7,8 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
+use common::container::dev::METRICS_VARIABLE;
+use common::container::program::DEFAULT_SEARCH_PATH;
 use common::container::{BindMountSource, MountOperation, MountPlan, RootfsBaseFilesystem};
 use sys::capability::CapabilitySet;
 use sys::cgroup::{CPU_PERIOD_US, CgroupLimits};
@@ -51,13 +53,6 @@ pub const MASKED_PATHS: [&str; 14] = [
 
 /// The directory of an image that the container cannot see. It holds the files of all the image's services.
 pub const PRIVATE_IMAGE_DIR: &str = "/.lithos";
-
-/// The environment variable and path through which a process publishes metrics for the monitoring agent
-/// cantal. All containers can use the same path, because each has a private `/dev/shm`.
-const CANTAL_PATH: (&str, &str) = ("CANTAL_PATH", "/dev/shm/cantal");
-
-/// The default value of `PATH`, which matches other container engines.
-const DEFAULT_SEARCH_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 /// The conventional ID of the `tty` group.
 const TTY_GID: u32 = 5;
@@ -250,7 +245,7 @@ fn environment(s: &ContainerSpecInputs<'_>) -> (Vec<(String, String)>, Vec<Strin
     ];
     let mut all: BTreeMap<String, String> = defaults.map(|(name, value)| (name.into(), value)).into();
     if has_private_shm(s) {
-        let (name, path) = CANTAL_PATH;
+        let (name, path) = METRICS_VARIABLE;
         all.insert(name.into(), path.into());
     }
     all.extend(s.values.environ.clone());

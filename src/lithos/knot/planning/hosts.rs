@@ -3,9 +3,9 @@
 //! A container in a `bridged-network` cannot reach systemd-resolved at 127.0.0.53, so it gets the upstream servers
 //! instead. A volume at either path replaces the generated file.
 
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 
-use common::dns::hosts::{HIDDEN_FROM, addresses_of};
+use common::dns::hosts::{HIDDEN_FROM, HOSTNAME_ADDRESS, addresses_of};
 use common::dns::resolv_conf::ResolverOverrides;
 use common::dns::{self, resolv_conf};
 
@@ -134,17 +134,15 @@ pub fn public_address(addresses: impl Iterator<Item = IpAddr>) -> Option<IpAddr>
 /// only from the host's network namespace.
 pub fn uses_only_systemd_stub(text: &[u8]) -> bool {
     let servers = Vec::from_iter(resolv_conf::servers(&String::from_utf8_lossy(text)));
-    let stubs = [[127, 0, 0, 53], [127, 0, 0, 54]].map(IpAddr::from);
+    let stubs = [resolv_conf::RESOLVED_STUB, resolv_conf::RESOLVED_PROXY].map(IpAddr::from);
     !servers.is_empty() && servers.iter().all(|server| stubs.contains(server))
 }
 
 /// Returns the `IP NAME` hosts entry that lets a container resolve its own hostname, if it has one.
-///
-/// A container without its own address uses 127.0.1.1, as Debian does, because 127.0.0.1 is `localhost`.
 pub fn container_hosts_entry(name: Option<&String>, network: &ContainerNetworkMode) -> Option<String> {
     let ip = match network {
         ContainerNetworkMode::Bridged(attachment, _) => attachment.address.ip,
-        ContainerNetworkMode::Host | ContainerNetworkMode::Loopback => Ipv4Addr::new(127, 0, 1, 1).into(),
+        ContainerNetworkMode::Host | ContainerNetworkMode::Loopback => HOSTNAME_ADDRESS.into(),
     };
     name.map(|name| format!("{ip} {name}"))
 }

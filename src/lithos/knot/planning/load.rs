@@ -8,6 +8,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use common::dns::resolv_conf::RESOLVED_UPSTREAM_CONF;
 use common::lithos_config::master::required_volumes_file;
 use nix::fcntl::OFlag;
 use sys::fd_passing::FdPassingSocket;
@@ -236,9 +237,6 @@ impl LoadedContainerConfig {
     }
 }
 
-/// The file that lists the upstream DNS servers of systemd-resolved. See systemd-resolved.service(8).
-const SYSTEMD_UPSTREAM_RESOLV_CONF: &str = "/run/systemd/resolve/resolv.conf";
-
 /// Returns the contents and permission bits of `resolv.conf` for the containers of `sandbox`.
 pub fn read_resolv_conf(sandbox: &SandboxConfig) -> Result<(Vec<u8>, u32), String> {
     let mut file = read_host_file(&sandbox.resolv_conf)?;
@@ -246,7 +244,7 @@ pub fn read_resolv_conf(sandbox: &SandboxConfig) -> Result<(Vec<u8>, u32), Strin
         // The host's `resolv.conf` lists only the systemd-resolved stub resolver, which is unreachable from a
         // bridged network. Use the upstream servers of systemd-resolved instead. If their list is unreadable, keep
         // the original file.
-        file.0 = read_with_mode(Path::new(SYSTEMD_UPSTREAM_RESOLV_CONF)).map_or(file.0, |(text, _)| text);
+        file.0 = read_with_mode(Path::new(RESOLVED_UPSTREAM_CONF)).map_or(file.0, |(text, _)| text);
     }
     Ok(file)
 }

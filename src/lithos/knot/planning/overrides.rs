@@ -47,22 +47,19 @@ impl AllowedOverrides {
 
     /// Changes the settings of a process. The process gains no capabilities.
     pub fn apply(self, process: &mut ContainerProcessSpec, ids: &mut ContainerUidGidSettings) {
-        if let Some(account) = self.account {
-            let is_other_user = account.uid != ids.uid;
-            if is_other_user {
-                process.set_environment(vec![("HOME".into(), account.home.unwrap_or_else(|| "/".into()))]);
-                if ids.uid == 0 {
-                    process.capabilities = CapabilitySet::empty();
-                }
+        process.set_environment(self.settings.variables(self.account.as_ref(), ids.uid));
+        if let Some(account) = self
+            .account
+            .filter(|account| self.settings.replaces_ids(account, ids.uid))
+        {
+            if ids.uid == 0 && account.uid != 0 {
+                process.capabilities = CapabilitySet::empty();
             }
-            if is_other_user || self.settings.user.is_some_and(|user| user.contains(':')) {
-                ids.uid = account.uid;
-                ids.gid = account.gid;
-                ids.groups = account.groups;
-            }
+            ids.uid = account.uid;
+            ids.gid = account.gid;
+            ids.groups = account.groups;
         }
         process.workdir.extend(self.settings.work_dir);
-        process.set_environment(self.settings.environ);
     }
 }
 

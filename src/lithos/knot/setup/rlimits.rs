@@ -2,6 +2,7 @@
 
 use std::io;
 
+use common::container::rlimit;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
 use crate::knot::planning::spec::ContainerProcessSpec;
@@ -110,14 +111,12 @@ pub fn apply(process: &ContainerProcessSpec) -> io::Result<()> {
 
 /// Sets `limit`, lowered to the current hard limit.
 fn set_capped(limit: &EffectiveRlimit) -> nix::Result<()> {
-    let (_, max) = getrlimit(limit.resource)?;
     let min = if limit.resource == Resource::RLIMIT_CORE {
         MIN_CORE_BYTES
     } else {
         0
     };
-    let [soft, hard] = [limit.soft, limit.hard].map(|value| value.max(min).min(max));
-    setrlimit(limit.resource, soft, hard)
+    rlimit::set_capped(limit.resource, [limit.soft.max(min), limit.hard.max(min)])
 }
 
 fn set_limit(resource: Resource, soft: u64, requested_hard: u64) -> nix::Result<()> {

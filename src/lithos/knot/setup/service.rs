@@ -10,14 +10,15 @@
 //! `setuid`, `setpcap`, `net_bind_service` and `sys_chroot`, unless the container file limits them. The bounding set
 //! is the same, and the inheritable set is empty. `no_new_privs` is always set.
 
+use std::ffi::OsStr;
 use std::fs::File;
 use std::io::{self, Read, Write};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::os::unix::net::UnixStream;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
-use common::container::{replace_procfs, show_descriptors_as_pid1};
+use common::container::{program, replace_procfs, show_descriptors_as_pid1};
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use nix::sys::stat;
 use sys::descriptors::{dup_at_least, remap_for_exec, set_non_dumpable};
@@ -69,16 +70,8 @@ pub fn start(
     wait_for_exec(child, errors, None)
 }
 
-fn describe_failure(step: &str, error: &io::Error) -> String {
-    let hint = match error.raw_os_error() {
-        Some(libc::ENOEXEC) => format!("; check that the image is built for {}", std::env::consts::ARCH),
-        _ => String::new(),
-    };
-    format!("{step}: {error}{hint}")
-}
-
 fn reap_failed_child(child: &ChildProcess, reason: String) -> io::Error {
-    let _ = process::wait(Some(child.pid), process::ChildWaitOptions::default());
+    let _ = child.wait();
     io::Error::other(reason)
 }
 
@@ -120,8 +113,8 @@ pub fn start_in_background(
     match process::fork(namespaces)? {
         ForkParentOrChild::Child => {
             drop(parent_end);
-            let (step, error) = exec_service(process, ids, descriptors, child_end.as_fd());
-            let _ = write!(File::from(child_end), "{}", describe_failure(&step, &error));
+            let reason = exec_service(process, ids, descriptors, child_end.as_fd());
+            let _ = write!(File::from(child_end), "{reason}");
             process::exit_now(1)
         }
         ForkParentOrChild::Parent(child) => Ok((child, parent_end)),
@@ -153,54 +146,43 @@ fn wait_for_exec(
     }
 }
 
-type ServiceStartFailure = (String, io::Error);
-
-fn step(description: impl Into<String>) -> impl FnOnce(io::Error) -> ServiceStartFailure {
-    |e| (description.into(), e)
+fn step(description: impl std::fmt::Display) -> impl FnOnce(io::Error) -> String {
+    move |e| format!("{description}: {e}")
 }
 
-/// Prepares the child process and executes the program. Returns only on failure. `error_fd` stays open until
-/// `execve`.
+/// Prepares the child process and executes the program. Returns only on failure, with the reason.
+/// `error_fd` stays open until `execve`.
 fn exec_service(
     process: &ContainerProcessSpec,
     ids: &ContainerUidGidSettings,
     descriptors: &ServiceFileDescriptors<'_>,
     error_fd: BorrowedFd<'_>,
-) -> ServiceStartFailure {
+) -> String {
     if let Err(failure) = prepare(process, ids, descriptors, error_fd) {
         return failure;
     }
     let words = std::iter::once(&process.program).chain(&process.arguments);
     let argv: Vec<_> = words.map(Into::into).collect();
-    let (program, environment) = (find_program(process), environment(process));
+    let name = OsStr::new(&process.program);
+    let search_path = process.environment.iter().find(|(name, _)| name == "PATH");
+    let paths = program::candidates(name, search_path.map_or("", |(_, dirs)| dirs).as_ref());
+    let environment = environment(process);
     if process.seccomp
         && let Err(e) = seccomp_profile::install()
     {
-        return (
-            "cannot install the seccomp filter (the kernel needs CONFIG_SECCOMP_FILTER)".into(),
-            e,
-        );
+        return format!("cannot install the seccomp filter (the kernel needs CONFIG_SECCOMP_FILTER): {e}");
     }
-    let error = process::exec(&program, &argv, &environment);
-    (format!("cannot execute {:?}", process.program), error)
+    let errors = program::exec(&paths, &argv, &environment);
+    let Some((path, error)) = program::failed_attempt(name, &paths, &errors) else {
+        return format!("cannot execute {name:?}: not found in the container's PATH");
+    };
+    match program::failure_hint(path, error) {
+        Some(hint) => format!("cannot execute {name:?}: {error}; {hint}"),
+        None => format!("cannot execute {name:?}: {error}"),
+    }
 }
 
-/// Searches the process's `PATH` for a program name without a slash. Only health checks and `lithos exec` can have such a name.
-fn find_program(process: &ContainerProcessSpec) -> PathBuf {
-    let program = Path::new(&process.program);
-    if process.program.contains('/') {
-        return program.into();
-    }
-    let search_path = process.environment.iter().filter(|(name, _)| name == "PATH");
-    let mut candidates = search_path
-        .flat_map(|(_, dirs)| std::env::split_paths(dirs))
-        .map(|dir| dir.join(program));
-    candidates
-        .find(|path| path.is_file())
-        .unwrap_or_else(|| program.into())
-}
-
-fn enter_workdir(process: &ContainerProcessSpec) -> Result<(), ServiceStartFailure> {
+fn enter_workdir(process: &ContainerProcessSpec) -> Result<(), String> {
     let workdir = &process.workdir;
     nix::unistd::chdir(workdir).map_err(|e| {
         step(format!(
@@ -212,7 +194,7 @@ fn enter_workdir(process: &ContainerProcessSpec) -> Result<(), ServiceStartFailu
 
 /// Opens the file that the `stdout-stderr-file` setting names, if it is set. The service's output then goes
 /// to that file instead of the log file on the host.
-fn open_configured_output(process: &ContainerProcessSpec) -> Result<Option<OwnedFd>, ServiceStartFailure> {
+fn open_configured_output(process: &ContainerProcessSpec) -> Result<Option<OwnedFd>, String> {
     if process.interactive {
         return Ok(None);
     }
@@ -228,7 +210,7 @@ fn prepare(
     ids: &ContainerUidGidSettings,
     descriptors: &ServiceFileDescriptors<'_>,
     error_fd: BorrowedFd<'_>,
-) -> Result<(), ServiceStartFailure> {
+) -> Result<(), String> {
     if descriptors.terminal != ServiceTerminalMode::Inherited {
         // Start a new session and process group. A kill(2) that targets the caller's own process group
         // reaches processes in other PID namespaces too. Without a new session, the service could use that to

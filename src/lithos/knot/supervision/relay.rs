@@ -105,9 +105,7 @@ impl ServiceOutputRelay {
 
     /// Creates one pseudo-terminal for both streams. The caller must be in the container's root.
     pub fn with_terminal() -> io::Result<ServiceOutputRelay> {
-        let master =
-            ConfinedRootDir::open("/")?.open_with("/dev/pts/ptmx", OFlag::O_RDWR | OFlag::O_NOCTTY, 0)?;
-        let slave = tty::open_slave(master.as_fd())?;
+        let (master, slave) = tty::open_in(&ConfinedRootDir::open("/")?)?;
         let mut settings = tcgetattr(&slave)?;
         // Log lines must not end with a carriage return.
         settings.output_flags.remove(OutputFlags::OPOST);

@@ -5,9 +5,9 @@ use std::io;
 use std::os::fd::AsFd;
 use std::path::Path;
 
+use common::container::rlimit;
 use common::lithos_config::rlimits::RESOURCES;
 use common::service::ServicePrivileges;
-use nix::sys::resource::{getrlimit, setrlimit};
 use nix::sys::stat;
 use sys::capability::CapabilitySet;
 use sys::namespace::{self, IdMapWriteMethod, UidGidMapRange, UserNamespaceIdMap};
@@ -62,12 +62,7 @@ pub fn restrict(privileges: &ServicePrivileges) -> Result<(), VaggaError> {
         let Some(limit) = ulimits.get(name) else {
             continue;
         };
-        // Only the host's root can raise a hard limit.
-        let set = getrlimit(resource).and_then(|(_, max)| {
-            let [soft, hard] =
-                [limit.soft, limit.hard].map(|value| u64::try_from(value).unwrap_or(max).min(max));
-            setrlimit(resource, soft, hard)
-        });
+        let set = rlimit::set_capped(resource, [limit.soft, limit.hard].map(rlimit::to_kernel_value));
         set.map_err(|e| {
             fail(format!(
                 "cannot set the limit {name}: {e}; `soft` must not exceed `hard`"

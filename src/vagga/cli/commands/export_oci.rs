@@ -3,11 +3,11 @@
 use std::path::PathBuf;
 
 use common::cli::{flag, option, options};
+use common::container::program::DEFAULT_SEARCH_PATH;
 use vagga_base::failure::IoErrorContextExt;
 use vagga_project::images::build;
 use vagga_project::images::oci::export::{OciExportParams, OciLayerCompression};
 use vagga_project::storage::{ImageStartupConfig, metadata};
-use vagga_run::planning::environ::DEFAULT_PATH;
 
 use super::{
     BuiltinCommand, CONTAINER, Handler, ProjectStorage, VaggaError, VaggaGlobalOptions, VaggaProject, names,
@@ -48,7 +48,7 @@ fn run(project: &VaggaProject, globals: &VaggaGlobalOptions, options: Options) -
     })?;
     environ
         .entry("PATH".into())
-        .or_insert_with(|| DEFAULT_PATH.into());
+        .or_insert_with(|| DEFAULT_SEARCH_PATH.into());
     if let Some(config) = project.config.containers.get(container) {
         environ.extend(config.environ.clone());
     }

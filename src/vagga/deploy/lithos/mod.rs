@@ -46,6 +46,7 @@ pub use processes::{LithosExportableCommand, is_test_name};
 pub use volume_init::persistent_volumes;
 
 use common::config::write::to_yaml;
+use common::container::program::{DEFAULT_SEARCH_PATH, candidates};
 use common::image::scan::describe;
 use common::lithos_config::container::{CONTAINER_FILES_DIR, container_file_path};
 use common::lithos_config::{ConfiguredProcessKind, LithosContainerConfig};
@@ -66,7 +67,6 @@ use vagga_project::config::{CommandScriptOrArgv, VaggaContainerConfig, VaggaProj
 use vagga_project::container::program::ProgramInvocation;
 use vagga_project::images::build;
 use vagga_project::storage::{ContainerImage, ProjectStorage, metadata};
-use vagga_run::planning::environ::DEFAULT_PATH;
 use vagga_run::planning::image_command;
 
 /// Maximum size of an `environ-file`.
@@ -278,7 +278,7 @@ pub fn base_environ(
     image: &ContainerImage,
     environ_file: Option<&Path>,
 ) -> Result<BTreeMap<String, String>, VaggaError> {
-    let mut environ = BTreeMap::from([("PATH".to_owned(), DEFAULT_PATH.to_owned())]);
+    let mut environ = BTreeMap::from([("PATH".to_owned(), DEFAULT_SEARCH_PATH.to_owned())]);
     let image_environ =
         metadata::read_environ(&image.dir).map_err(|e| fail(format!("{:?}: {e}", image.dir)))?;
     environ.extend(image_environ);
@@ -328,10 +328,8 @@ pub(crate) fn resolve_argv(
     };
     if let Some(name) = argv.first_mut().filter(|_| program.search) {
         let path = variable("PATH").unwrap_or_default();
-        let executable = path
-            .split(':')
-            .filter(|dir| dir.starts_with('/'))
-            .map(|dir| Path::new(dir).join(&*name))
+        let executable = candidates(name.as_str().as_ref(), path.as_ref())
+            .into_iter()
             .find(|candidate| is_executable(candidate));
         *name = executable
             .ok_or_else(|| {

@@ -4,13 +4,9 @@
 //! which images do not have. Without an entry, sudo prints warnings, and Java, Erlang and databases that look
 //! up their own address fail to start.
 
-use std::collections::BTreeSet;
 use std::fs;
 
-use vagga_base::hostname::is_hostname;
-
-/// The address for the hostname entry. Debian uses the same address.
-const HOSTNAME_ADDRESS: &str = "127.0.1.1";
+use common::dns::hosts::{HOSTNAME_ADDRESS, is_hostname, names, with_entry};
 
 /// Returns the host's `/etc/hosts` with the hostname added, or `None` if the file is to be used unchanged.
 pub fn with_hostname() -> Option<String> {
@@ -48,29 +44,7 @@ fn add_hostname(text: &str, name: &str) -> Option<String> {
         .next()
         .filter(|short| *short != name && !short.is_empty());
     let names: Vec<&str> = std::iter::once(name).chain(short).collect();
-    Some(format!(
-        "{}{HOSTNAME_ADDRESS}\t{}\n",
-        with_trailing_newline(text),
-        names.join(" ")
-    ))
-}
-
-/// Returns all hostnames listed in a hosts file.
-pub fn names(text: &str) -> BTreeSet<&str> {
-    let lines = text
-        .lines()
-        .map(|line| line.split('#').next().unwrap_or_default());
-    lines.flat_map(|line| line.split_whitespace().skip(1)).collect()
-}
-
-/// Returns `text` with a trailing newline (unless it is empty), so that another line can be appended.
-pub fn with_trailing_newline(text: &str) -> String {
-    let end = if text.is_empty() || text.ends_with('\n') {
-        ""
-    } else {
-        "\n"
-    };
-    format!("{text}{end}")
+    Some(with_entry(text, HOSTNAME_ADDRESS, &names))
 }
 
 #[cfg(test)]

@@ -1,12 +1,10 @@
 //! Finds and executes a command's program inside the container.
 
 use std::ffi::{OsStr, OsString};
-use std::fs::{self, File};
-use std::io::{self, Read};
-use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
-use sys::process;
+use common::container::program;
 use vagga_base::environ_file::EnvironmentVariableMap;
 use vagga_base::failure::{VaggaError, exit};
 
@@ -80,13 +78,7 @@ impl ProgramInvocation {
             Err(failure) => return failure,
         };
         let variables: Vec<_> = environ.clone().into_iter().collect();
-        let mut errors = Vec::new();
-        for path in &paths {
-            errors.push(process::exec(path, &self.argv, &variables));
-            if !errors.last().is_some_and(process::continues_path_search) {
-                break;
-            }
-        }
+        let errors = program::exec(&paths, &self.argv, &variables);
         self.explain_failure(environ, &paths, &errors)
     }
 
@@ -100,14 +92,14 @@ impl ProgramInvocation {
         if !self.search {
             return Ok(vec![name.into()]);
         }
-        let (dirs, skipped) = split_search_path(search_path(environ));
-        for dir in skipped {
+        let path = search_path(environ);
+        for dir in std::env::split_paths(path).filter(|dir| dir.is_relative()) {
             log::warn!(
                 "ignoring the relative path {dir:?} in PATH; only absolute directories are searched for \
                  the program, so write the absolute path if the program is there"
             );
         }
-        Ok(dirs.iter().map(|dir| dir.join(name)).collect())
+        Ok(program::candidates(name, path))
     }
 
     /// Explains why the program could not be executed. `errors` holds the result for each of `paths` that was
@@ -120,10 +112,7 @@ impl ProgramInvocation {
     ) -> VaggaError {
         let name = self.argv.first().map_or("".as_ref(), OsString::as_os_str);
         let path = search_path(environ);
-        let attempts = || paths.iter().zip(errors);
-        let decisive = attempts().find(|(_, e)| !self.search || !process::continues_path_search(e));
-        // If the file exists but `execve` reports that it was not found, its interpreter is missing.
-        match decisive.or_else(|| attempts().find(|(candidate, _)| candidate.exists())) {
+        match program::failed_attempt(name, paths, errors) {
             Some((candidate, e)) => exec_failure(candidate, e),
             None => {
                 let failure = VaggaError::new(format!(
@@ -160,50 +149,23 @@ fn shell_argv(shell: &[String], text: &str) -> Vec<OsString> {
     shell.iter().map(word).collect()
 }
 
-/// Splits `PATH` into absolute and relative directories. Relative ones are not searched, because they depend
-/// on the working directory.
-fn split_search_path(path: &OsStr) -> (Vec<PathBuf>, Vec<PathBuf>) {
-    path.as_bytes()
-        .split(|&c| c == b':')
-        .map(|dir| PathBuf::from(OsStr::from_bytes(dir)))
-        .partition(|dir| dir.is_absolute())
-}
-
 /// Converts an execve(2) error into a failure, with a hint about the likely cause.
 fn exec_failure(path: &Path, e: &io::Error) -> VaggaError {
     let failure = VaggaError::new(format!("cannot execute {path:?}: {e}")).with_exit(exit::SETUP);
     match e.raw_os_error() {
-        Some(libc::ENOENT) if has_crlf_shebang(path) => failure.with_hint(
-            "the script has Windows line endings (CRLF), which break its `#!` line; save it with \
-                 Unix line endings (LF)",
-        ),
-        Some(libc::ENOENT) if path.exists() => failure
-            .with_hint("the program exists, but its interpreter (`#!` line or dynamic loader) does not"),
-        Some(libc::ENOENT) => VaggaError::new(format!(
+        Some(libc::ENOENT) if !path.exists() => VaggaError::new(format!(
             "program {path:?} not found in the container; check the path, and that a step in the \
                  container's `setup` installs the program"
         ))
         .with_exit(exit::SETUP),
-        Some(libc::E2BIG) => failure.with_hint(
-            "the arguments and environment variables exceed the kernel's size limit; pass fewer at once, \
-             for example with xargs",
-        ),
-        Some(libc::ENOEXEC) => failure.with_hint(
-            "the file is not an executable for this architecture; if it is a script, add a `#!` line",
-        ),
         Some(libc::EACCES) if is_noexec(path) => failure.with_hint(
             "the file system is mounted noexec; move the project, or set storage-dir in your settings",
         ),
-        _ => failure,
+        _ => match program::failure_hint(path, e) {
+            Some(hint) => failure.with_hint(hint),
+            None => failure,
+        },
     }
-}
-
-/// Returns `true` for a script whose `#!` line ends with a carriage return.
-fn has_crlf_shebang(path: &Path) -> bool {
-    let mut head = Vec::new();
-    let read = File::open(path).and_then(|file| file.take(256).read_to_end(&mut head));
-    let line = head.split(|&c| c == b'\n').next().unwrap_or_default();
-    read.is_ok() && line.starts_with(b"#!") && line.ends_with(b"\r")
 }
 
 /// Looks for the program `name` in common install locations that are usually not in `PATH`, both in home
@@ -265,26 +227,6 @@ mod tests {
             read(&["/usr/bin/fish".into(), "-c".into(), CMDLINE_PLACEHOLDER.into()]),
             None
         );
-    }
-
-    #[test]
-    fn relative_directories_are_not_searched() {
-        let (dirs, skipped) = split_search_path("/a::b:/c".as_ref());
-        assert_eq!(dirs, [Path::new("/a"), Path::new("/c")]);
-        assert_eq!(skipped, [Path::new(""), Path::new("b")]);
-    }
-
-    #[test]
-    fn detects_crlf_in_shebang_line() {
-        let t = sys::testing::TestTempDir::new();
-        for (text, expected) in [
-            ("#!/bin/sh\r\nx", true),
-            ("#!/bin/sh\nx\r\n", false),
-            ("x\r\n", false),
-        ] {
-            std::fs::write(t.0.join("s"), text).unwrap();
-            assert_eq!(has_crlf_shebang(&t.0.join("s")), expected, "{text:?}");
-        }
     }
 
     #[test]

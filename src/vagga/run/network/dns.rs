@@ -4,19 +4,13 @@ use std::fs;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 
-use common::dns::resolv_conf::{ResolverOverrides, servers};
+use common::dns::resolv_conf::{
+    RESOLVED_PROXY, RESOLVED_STUB, RESOLVED_UPSTREAM_CONF, ResolverOverrides, servers,
+};
 use sys::listeners::{self, ListenerOwnerCheckResult};
 use sys::proc::ProcfsReader;
 
 use super::steps::HOST_ADDRESS;
-
-/// The stub listener of systemd-resolved. It serves local programs and drops queries from other sources.
-const RESOLVED_STUB: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 53);
-/// The proxy listener of systemd-resolved, which accepts queries redirected by a packet filter. Older
-/// versions do not listen here.
-const RESOLVED_PROXY: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 54);
-/// File that lists the upstream servers of systemd-resolved, in `/etc/resolv.conf` format.
-const RESOLVED_UPSTREAM_CONF: &str = "/run/systemd/resolve/resolv.conf";
 
 /// The way in which services resolve host names.
 #[derive(Debug, PartialEq, Eq)]

@@ -4,11 +4,11 @@
 use std::fmt::Write as _;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
+use common::dns::hosts;
 use common::dns::resolv_conf::ResolverOverrides;
 use common::service::ServiceNetworkConfig;
 use vagga_base::failure::VaggaError;
 use vagga_base::hostname::{HOST_GATEWAY, is_hostname};
-use vagga_project::container::hosts::{self, with_trailing_newline};
 
 /// Address of the bridge, which is the default gateway of the services.
 pub const BRIDGE_ADDRESS: Ipv4Addr = Ipv4Addr::new(172, 23, 0, 254);
@@ -141,14 +141,12 @@ impl ServiceNetworkTopology {
 
     /// Returns `host_file` without the names that the services define, followed by the entries of the services.
     pub fn hosts_with_precedence(&self, host_file: &str) -> String {
-        let own = self.hosts("");
+        let own = self.hosts();
         let mut taken = hosts::names(&own);
         taken.remove("localhost");
         let mut kept = String::new();
-        for line in host_file.lines() {
-            let mut words = line.split('#').next().unwrap_or_default().split_whitespace();
-            let address = words.next().unwrap_or_default();
-            let names = Vec::from_iter(words.filter(|name| !taken.contains(name)));
+        for (address, names) in hosts::entries(host_file) {
+            let names = Vec::from_iter(names.filter(|name| !taken.contains(name)));
             if !names.is_empty() {
                 let _ = writeln!(kept, "{address}\t{}", names.join(" "));
             }
@@ -156,9 +154,9 @@ impl ServiceNetworkTopology {
         kept + &own
     }
 
-    /// Returns `/etc/hosts` for the services: `host_file`, followed by entries for each service.
-    pub fn hosts(&self, host_file: &str) -> String {
-        let mut text = with_trailing_newline(host_file);
+    /// Returns the `/etc/hosts` entries of the services.
+    pub fn hosts(&self) -> String {
+        let mut text = String::new();
         for node in &self.nodes {
             let mut names = vec![&node.hostname, &node.name];
             names.dedup();
@@ -176,7 +174,7 @@ impl ServiceNetworkTopology {
     /// Returns the `/etc/hosts` entries for the host, if the services can reach it at `address`. All services share
     /// these entries, so an alias never replaces the name of a service.
     pub fn host_entries(&self, address: Option<Ipv4Addr>) -> String {
-        let service_entries = self.hosts("");
+        let service_entries = self.hosts();
         let taken = hosts::names(&service_entries);
         let aliases = self
             .nodes
@@ -211,14 +209,7 @@ pub fn shared_hosts<'a>(host_file: &str, services: impl Iterator<Item = &'a str>
     let names: Vec<&str> = services
         .filter(|name| is_hostname(name) && !existing.contains(name))
         .collect();
-    (!names.is_empty()).then(|| {
-        format!(
-            "{}{}\t{}\n",
-            with_trailing_newline(host_file),
-            Ipv4Addr::LOCALHOST,
-            names.join(" ")
-        )
-    })
+    (!names.is_empty()).then(|| hosts::with_entry(host_file, Ipv4Addr::LOCALHOST, &names))
 }
 
 pub fn validate_service(name: &str, network: &ServiceNetworkConfig) -> Result<NetworkedService, VaggaError> {
@@ -333,13 +324,10 @@ mod tests {
         web.hostname = Some("www".into());
         web.hosts.insert("api".into(), "::1".into());
         let t = build(&[("web", web), ("two words", network("172.23.0.2", &[]))]).unwrap();
-        assert_eq!(
-            t.hosts("127.0.0.1 localhost"),
-            "127.0.0.1 localhost\n172.23.0.1\twww\n172.23.0.1\tweb\n::1\tapi\n"
-        );
+        assert_eq!(t.hosts(), "172.23.0.1\twww\n172.23.0.1\tweb\n::1\tapi\n");
         assert_eq!(
             t.hosts_with_precedence("127.0.0.1 localhost web # mine\n10.9.8.7 api\n"),
-            t.hosts("127.0.0.1\tlocalhost")
+            format!("127.0.0.1\tlocalhost\n{}", t.hosts())
         );
         assert_eq!(t.table(), "172.23.0.1 child0 web\n172.23.0.2 child1 two words\n");
     }

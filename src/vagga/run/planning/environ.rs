@@ -6,6 +6,7 @@ use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
 
+use common::container::program::DEFAULT_SEARCH_PATH;
 use vagga_base::environ_file::EnvironmentVariableMap;
 use vagga_base::failure::VaggaError;
 use vagga_base::options::VaggaGlobalOptions;
@@ -15,8 +16,6 @@ use vagga_project::container::host_integration;
 
 use super::volumes::PROJECT_MOUNT_POINT;
 
-/// The value of `PATH` if the container does not set one.
-pub const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 /// Loopback host names and addresses, which must bypass any proxy.
 pub const LOOPBACK_HOSTS: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 /// Prefix that passes an environment variable from the host to the command: `VAGGAENV_X` becomes `X`.
@@ -140,7 +139,7 @@ fn automatic_variables(
     let mut out = EnvironmentVariableMap::new();
     let term = find_variable(caller_env, "TERM".as_ref()).unwrap_or("dumb".as_ref());
     out.insert("TERM".into(), term.into());
-    out.insert("PATH".into(), DEFAULT_PATH.into());
+    out.insert("PATH".into(), DEFAULT_SEARCH_PATH.into());
     let get = |name: &str| {
         find_variable(caller_env, name.as_ref())?
             .to_str()
@@ -254,7 +253,7 @@ mod tests {
         assert_eq!(get("E7"), Some("8"));
         assert_eq!(get("F"), Some("1"));
         assert_eq!(get("VAGGAOPT_X"), Some("9"));
-        assert_eq!(get("PATH"), Some(DEFAULT_PATH));
+        assert_eq!(get("PATH"), Some(DEFAULT_SEARCH_PATH));
         assert_eq!(get("TERM"), Some("dumb"));
     }
 

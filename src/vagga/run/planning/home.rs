@@ -4,12 +4,11 @@
 //! directory if it is writable (a volume or a writable image) or if the image has files in it. Otherwise
 //! `HOME` is the command's `/tmp`, because the image is read-only.
 
-use std::io::Read;
 use std::path::{Path, PathBuf};
 
+use common::container::account::home_of;
 use nix::unistd::{AccessFlags, access};
 use sys::path::ConfinedRootDir;
-use sys::user::parse_passwd;
 
 /// The fallback home directory, which is writable for all users.
 pub const FALLBACK_HOME: &str = "/tmp";
@@ -25,8 +24,6 @@ pub const TOOL_CACHE_VARIABLES: [(&str, &str); 3] = [
 ];
 /// Default files that every new user gets. They do not indicate that a home directory is in use.
 const SKELETON_FILES: [&str; 3] = [".bashrc", ".profile", ".bash_logout"];
-/// Maximum number of bytes read from `/etc/passwd`.
-const MAX_PASSWD_BYTES: u64 = 1 << 20;
 
 /// The home directory chosen for a command.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -48,7 +45,7 @@ pub fn for_user(uid: u32, may_be_missing: bool) -> CommandHomeDirectory {
     };
     let configured = match uid {
         0 => Some("/root".into()),
-        _ => home_from_passwd(&root, uid),
+        _ => home_of(&root, uid).map(PathBuf::from),
     };
     let Some(path) = configured.filter(|home: &PathBuf| home.parent().is_some()) else {
         return fallback();
@@ -64,17 +61,11 @@ pub fn for_user(uid: u32, may_be_missing: bool) -> CommandHomeDirectory {
 /// Returns the home directory for `uid` in a Compose service, which is the same as in production.
 pub fn as_in_docker(uid: u32) -> PathBuf {
     let root = ConfinedRootDir::open("/").ok();
-    let configured = root.and_then(|root| home_from_passwd(&root, uid));
-    configured.unwrap_or_else(|| if uid == 0 { "/root" } else { "/" }.into())
-}
-
-/// Looks up the home directory of `uid` in `/etc/passwd`.
-fn home_from_passwd(root: &ConfinedRootDir, uid: u32) -> Option<PathBuf> {
-    let mut text = Vec::new();
-    let file = root.open_read("/etc/passwd").ok()?;
-    file.take(MAX_PASSWD_BYTES).read_to_end(&mut text).ok()?;
-    let user = parse_passwd(&text).into_iter().find(|user| user.uid == uid)?;
-    Some(user.home.into())
+    let configured = root.and_then(|root| home_of(&root, uid));
+    configured
+        .as_deref()
+        .unwrap_or(if uid == 0 { "/root" } else { "/" })
+        .into()
 }
 
 fn is_writable(home: &Path) -> bool {

@@ -8,6 +8,7 @@ use std::os::fd::OwnedFd;
 use std::path::{Component, Path, PathBuf};
 use std::time::Duration;
 
+use common::container::dev::METRICS_VARIABLE;
 use common::container::{BindMountSource, MountPlan, RootfsBaseFilesystem};
 use common::service::{PersistentVolumeOptions, Pid1Mode, RootfsWriteMode, ServiceSpec};
 use sys::fs::FileLock;
@@ -36,10 +37,6 @@ use crate::setup::transient::TransientRootfs;
 use crate::setup::{home_cache, socket};
 use crate::supervision::group::DEFAULT_GRACE_PERIOD;
 use crate::supervision::prober::ServiceProbes;
-
-/// Environment variable and path for the metrics that a command publishes to cantal, the monitoring agent.
-/// All containers can use the same path, because each has a private `/dev/shm` that is discarded on exit.
-const CANTAL_PATH_VARIABLE: (&str, &str) = ("CANTAL_PATH", "/dev/shm/cantal");
 
 /// The inputs shared by all processes of one vagga invocation.
 pub struct InvocationWideSettings<'a> {
@@ -341,7 +338,7 @@ impl InvocationWideSettings<'_> {
         let settings = &self.project.settings;
         let mut environ = environ::combine_layers(self.caller_env, settings, self.globals, configured);
         if volumes::has_private_shm(container, &info.volumes) {
-            let (name, path) = CANTAL_PATH_VARIABLE;
+            let (name, path) = METRICS_VARIABLE;
             environ.defaults.entry(name.into()).or_insert(path.into());
         }
         Ok(environ)

@@ -187,9 +187,7 @@ impl ServiceGroupNetwork {
 
     /// Returns the data of the group's DNS server.
     fn dns_entries(&self) -> String {
-        let mut text = self
-            .topology
-            .hosts(&self.topology.host_entries(self.host_address));
+        let mut text = self.topology.host_entries(self.host_address) + &self.topology.hosts();
         for node in &self.topology.nodes {
             text.extend(settings_entries(node).map(|entry| format!("{}\t{entry}\n", node.ip)));
         }

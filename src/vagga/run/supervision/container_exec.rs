@@ -262,8 +262,16 @@ fn prepare_exec(
         .or_else(|_| current_settings(target))
         .with_action("read the settings of the service's process")?;
     let service_uid = settings.uid;
-    if let Some(user) = &overrides.user {
-        set_user(&mut settings, &root, user)?;
+    let account = overrides
+        .user
+        .as_ref()
+        .map(|user| ImageUserAccount::find(&root, user));
+    let account = account.transpose().map_err(VaggaError::new)?;
+    let variables = overrides.variables(account.as_ref(), service_uid);
+    if let Some(account) = account.filter(|account| overrides.replaces_ids(account, service_uid)) {
+        settings.uid = account.uid;
+        settings.gid = account.gid;
+        settings.groups = Some(account.groups);
     }
     let mut work_dir = PathBuf::from(settings.work_dir);
     work_dir.extend(&overrides.work_dir);
@@ -277,9 +285,8 @@ fn prepare_exec(
         environ.insert("TERM".into(), term);
     }
     environ.extend(
-        overrides
-            .environ
-            .iter()
+        variables
+            .into_iter()
             .map(|(name, value)| (name.into(), value.into())),
     );
     if let Some(defaults) = interactive {
@@ -298,24 +305,6 @@ fn prepare_exec(
     }
     privileges::drop_privileges((settings.uid, settings.gid, settings.groups.as_deref()), true, 3)?;
     Ok(environ)
-}
-
-/// Replaces the IDs and `HOME` in `settings` with those of `user`, which has the form `USER[:GROUP]`.
-fn set_user(
-    settings: &mut CommandStartSettings,
-    root: &ConfinedRootDir,
-    user: &str,
-) -> Result<(), VaggaError> {
-    let account = ImageUserAccount::find(root, user).map_err(VaggaError::new)?;
-    if account.uid != settings.uid {
-        settings
-            .environ
-            .push(("HOME".into(), account.home.as_deref().unwrap_or("/").into()));
-    } else if !user.contains(':') {
-        return Ok(());
-    }
-    (settings.uid, settings.gid, settings.groups) = (account.uid, account.gid, Some(account.groups));
-    Ok(())
 }
 
 /// Returns the current settings of the target process, for a container without stored settings. Must be called

@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use common::container::{BindMountSource, MountOperation, MountPlan, RootfsBaseFilesystem, dev};
+use common::container::{BindMountSource, MountOperation, MountPlan, RootfsBaseFilesystem, dev, program};
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags};
 use sys::{loopback, namespace, poll, seccomp, tty};
@@ -217,7 +217,12 @@ impl BuildCommandLauncher<'_> {
             return reason;
         }
         let error = process::exec(&self.program, &self.command.argv, &self.environ);
-        format!("cannot run {:?}: {error}", self.program)
+        let hint = program::failure_hint(&self.program, &error).map(|hint| format!("; {hint}"));
+        format!(
+            "cannot run {:?}: {error}{}",
+            self.program,
+            hint.unwrap_or_default()
+        )
     }
 
     fn prepare_process(&self, streams: BuildCommandOutputStreams) -> Result<(), String> {
@@ -394,14 +399,9 @@ pub(super) fn find_program(
     if name.as_os_str().as_encoded_bytes().contains(&b'/') {
         return Ok(name.to_path_buf());
     }
-    search_path
-        .split(':')
-        .filter(|dir| !dir.is_empty())
-        .map(|dir| Path::new(dir).join(name))
-        .find(|path| {
-            root.stat(path)
-                .is_ok_and(|s| s.kind() == sys::fs::FileKind::File && s.mode & 0o111 != 0)
-        })
+    program::candidates(name.as_os_str(), search_path.as_ref())
+        .into_iter()
+        .find(|path| program::is_executable(root, path))
         .ok_or_else(|| {
             VaggaError::new(format!(
                 "command {:?} not found in the search path {search_path:?}; install it in an earlier \

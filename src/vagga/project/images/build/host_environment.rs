@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::io;
 
+use common::container::program::DEFAULT_SEARCH_PATH;
 use sys::fs::FileKind;
 use sys::path::ConfinedRootDir;
 use vagga_base::failure::VaggaError;
@@ -55,9 +56,6 @@ fn error_with_path(verb: &str, path: &str, e: &io::Error) -> io::Error {
     io::Error::new(e.kind(), format!("cannot {verb} {path:?}: {e}"))
 }
 
-/// The `PATH` of build commands, until it is changed by installing a distribution or by an `!Env` step.
-const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
-
 /// Returns the initial environment variables of a build. Only a few variables, such as proxy settings, are
 /// passed on from the environment in which vagga was started.
 pub(super) fn environ(
@@ -69,7 +67,7 @@ pub(super) fn environ(
     let fixed = [
         ("TERM", "dumb"),
         ("HOME", "/tmp"),
-        ("PATH", DEFAULT_PATH),
+        ("PATH", DEFAULT_SEARCH_PATH),
         ("SOURCE_DATE_EPOCH", &epoch),
     ];
     let mut environ: BTreeMap<String, String> = fixed.map(|(k, v)| (k.to_string(), v.to_string())).into();
