@@ -326,7 +326,7 @@ has_data() {
 }
 
 # bats test_tags=release,fixture:release-0_17_0
-@test "a profile that the previous release has started keeps its files through up, stop and start" {
+@test "a profile that the previous release has started keeps its files through up, stop and start, and accepts exec and down" {
     [ -d "$VAGGA_FIXTURES/release-0.17.0" ] || skip "this clone lacks the release's commit"
     sed -i 's/network_mode: host/init: true, profiles: [tools]/' compose.yaml
     "$VAGGA_FIXTURES/release-0.17.0/bin/vagga" up-tools -d
@@ -337,6 +337,11 @@ has_data() {
     vagga stop -t 5
     vagga start db
     vagga exec db test -e /mark
+    vagga down
+    "$VAGGA_FIXTURES/release-0.17.0/bin/vagga" up-tools -d
+    [ "$(vagga exec -u 7:8 -w /data -e A=b db sh -c 'echo "$(id -u):$(id -g) $PWD $HOME $A"')" = '7:8 /data / b' ]
+    vagga down
+    [ -z "$(vagga ps -q)" ]
 }
 
 @test "a profile has a short form, a missing one is refused, and a detached command has a name" {

@@ -12,6 +12,7 @@ pub mod overrides;
 pub mod plan;
 pub mod program;
 pub mod rlimit;
+pub mod seed;
 pub mod sysctl;
 
 pub use enter::{MountOpError, PreparedMountPlan, replace_procfs, show_descriptors_as_pid1};

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use nix::sys::signal::{SigSet, Signal};
 use sys::descriptors::close_all_but;
-use sys::process::{self, ChildProcess, ChildWaitOptions, ForkParentOrChild, NamespaceFlags};
+use sys::process::{self, ChildProcess, ForkParentOrChild, NamespaceFlags};
 use sys::{pidfd, poll};
 
 /// Maximum time to wait for a worker to exit after SIGKILL.
@@ -96,11 +96,7 @@ impl ForkedWorkerProcess {
             let _ = pidfd::send_signal(fd.as_fd(), libc::SIGKILL);
             let _ = poll::wait(&[fd.as_fd()], Some(Instant::now() + KILL_TIMEOUT));
         }
-        let nohang = ChildWaitOptions {
-            nohang: true,
-            ..ChildWaitOptions::default()
-        };
-        let _ = process::wait(Some(self.child.pid), nohang);
+        let _ = self.child.try_wait();
     }
 }
 

@@ -15,18 +15,17 @@
 //! Owners outside the container's ID maps become `user` and `group`. Other containers with a `seed` for the volume
 //! wait for the copy.
 
-use std::collections::HashSet;
 use std::fs::{DirBuilder, File, Permissions};
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
+use common::container::seed::{copy_options, move_entries};
 use nix::fcntl::{AT_FDCWD, AtFlags, OFlag};
 use sys::at;
 use sys::fs::{
-    CopyFilterDecision, DirTreeCopyOptions, FileKind, FileLock, FileStatMetadata, copy_selected, copy_tree,
-    lock_waiting,
+    CopyFilterDecision, DirTreeCopyOptions, FileKind, FileLock, FileStatMetadata, copy_selected, lock_waiting,
 };
 use sys::path::ConfinedRootDir;
 
@@ -174,14 +173,9 @@ impl VolumeSeeder<'_> {
         })?;
         let top = source.stat(".")?;
         let mut corrections = vec![(PathBuf::from(CONTENT_DIR), self.safe_ownership(&top))];
-        // An image may store equal files as hard links, but a write to one file of a volume must not change another.
-        let (mut inodes, mut links) = (HashSet::new(), Vec::new());
         let mut select = |path: &Path, stat: &FileStatMetadata| {
             if matches!(stat.kind(), FileKind::CharDevice | FileKind::BlockDevice) || is_staging_name(path) {
                 return Ok(CopyFilterDecision::NONE);
-            }
-            if stat.kind() == FileKind::File && !inodes.insert((stat.dev, stat.ino)) {
-                links.push(path.to_path_buf());
             }
             let ownership = self.safe_ownership(stat);
             if ownership != Ownership::of(stat) {
@@ -192,16 +186,9 @@ impl VolumeSeeder<'_> {
         // Extended attributes include file capabilities.
         let options = DirTreeCopyOptions {
             skip_xattrs: true,
-            ..DirTreeCopyOptions::default()
+            ..copy_options()
         };
         copy_selected(source, ".", &staging, CONTENT_DIR, &options, &mut select)?;
-        for path in links {
-            let copy = Path::new(CONTENT_DIR).join(&path);
-            let parent = copy.parent().unwrap_or(&copy);
-            let before = staging.stat(parent)?;
-            copy_tree(source, &path, &staging, &copy, &options)?;
-            staging.set_times(parent, before.atime, before.mtime)?;
-        }
         for (path, ownership) in corrections {
             ownership.apply(&staging, path)?;
         }
@@ -286,12 +273,7 @@ fn move_into_place(volume: &ConfinedRootDir) -> io::Result<()> {
     if staging.exists(CONTENT_DIR) {
         let content = staging.subroot(CONTENT_DIR)?;
         Ownership::of(&content.stat(".")?).apply(volume, ".")?;
-        for entry in content.read_dir(".")? {
-            match at::rename_new(content.as_fd(), &entry.name, volume.as_fd(), &entry.name) {
-                Err(e) if e.kind() == io::ErrorKind::AlreadyExists => {}
-                result => result?,
-            }
-        }
+        move_entries(&content, volume)?;
         sync_dir(volume.as_fd())?;
     }
     volume.remove_all(COMPLETE_DIR)?;

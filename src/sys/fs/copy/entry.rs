@@ -102,7 +102,7 @@ impl<'a> NonDirectoryFileCopier<'a> {
         self.stats.bytes += stat.size;
         let xattrs = attributes::read_xattrs(source.as_fd(), self.options)?;
         attributes::apply(to.0, to.1, &stat, &xattrs, self.options, &mut self.stats)?;
-        if stat.nlink > 1 {
+        if stat.nlink > 1 && !self.options.separates_hard_links {
             self.first_copies.insert((stat.dev, stat.ino), path.to_path_buf());
         }
         Ok(())

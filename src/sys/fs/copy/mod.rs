@@ -92,6 +92,8 @@ pub struct DirTreeCopyOptions {
     pub overwrite_dir_attributes: bool,
     /// Access and modification time to set on regular files. `None` preserves the timestamps of all entries.
     pub times: Option<FileTimestamp>,
+    /// Whether files that are hard links to each other become independent copies.
+    pub separates_hard_links: bool,
     /// Whether to skip extended attributes.
     pub skip_xattrs: bool,
     /// Whether to fail on FIFOs, sockets and devices instead of copying them.

@@ -5,9 +5,7 @@ use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use sys::process::{
-    self, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags, exit_now, fork,
-};
+use sys::process::{self, ChildWaitStatus, ForkParentOrChild, NamespaceFlags, exit_now, fork};
 
 use super::client::DownloadClient;
 use super::digest::sha256_of;
@@ -114,14 +112,8 @@ fn fetch_in_workers(
     for child in running {
         loop {
             progress(downloaded_bytes(files), Some(total));
-            match process::wait(
-                Some(child.pid),
-                ChildWaitOptions {
-                    nohang: true,
-                    ..ChildWaitOptions::default()
-                },
-            ) {
-                Ok(Some((_, ChildWaitStatus::Exited(0)))) => break,
+            match child.try_wait() {
+                Ok(Some(ChildWaitStatus::Exited(0))) => break,
                 Ok(None) => std::thread::sleep(std::time::Duration::from_millis(50)),
                 _ => {
                     failed = true;

@@ -4,6 +4,7 @@
 use std::io;
 use std::path::PathBuf;
 
+use common::container::seed::{copy_options, move_entries};
 use nix::errno::Errno;
 use nix::fcntl::{RenameFlags, renameat2};
 use sys::fs::{DirTreeCopyOptions, FileKind, copy_tree};
@@ -128,20 +129,13 @@ fn create_volume(
 /// Moves the entries of `seeded` into the volume `name` if that volume is empty. A service whose image has no files
 /// there may have created and mounted it, so the directory itself must stay. Returns whether it was filled.
 fn fill_if_empty(root: &ConfinedRootDir, seeded: &PathBuf, name: &PathBuf) -> io::Result<bool> {
-    let entries = root.read_dir(seeded)?;
-    if entries.is_empty() || !root.read_dir(name)?.is_empty() {
+    if root.read_dir(seeded)?.is_empty() || !root.read_dir(name)?.is_empty() {
         return Ok(false);
     }
     let stat = root.stat(seeded)?;
     set_owner(root, name, stat.uid, stat.gid)?;
     root.chmod(name, stat.permissions())?;
-    for entry in entries {
-        match root.rename_new(seeded.join(&entry.name), name.join(&entry.name)) {
-            // Another service is filling the volume at the same time.
-            Err(e) if e.kind() == io::ErrorKind::AlreadyExists => {}
-            result => result?,
-        }
-    }
+    move_entries(&root.subroot(seeded)?, &root.subroot(name)?)?;
     Ok(true)
 }
 
@@ -158,7 +152,7 @@ fn seed_from_image(
     let options = DirTreeCopyOptions {
         overwrite_dir_attributes: true,
         ignore_chown_errors: true,
-        ..DirTreeCopyOptions::default()
+        ..copy_options()
     };
     // Open `path` with `subroot`, because it may be a symlink to the directory that is to be copied.
     copy_tree(&image.subroot(path)?, "/", root, name, &options).map(drop)

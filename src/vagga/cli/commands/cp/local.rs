@@ -5,7 +5,7 @@ use std::io::{self, Read, Write};
 use std::path::Path;
 
 use sys::path::ConfinedRootDir;
-use sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags};
+use sys::process::{self, ChildWaitStatus, ForkParentOrChild, NamespaceFlags};
 use vagga_base::failure::VaggaError;
 use vagga_run::session::CommandStartSettings;
 use vagga_run::stopped_service::StoppedServiceRoot;
@@ -62,8 +62,8 @@ pub fn copy(request: &CopyRequest<'_>, container: &Container, sets_owner: bool) 
     };
     let mut reason = String::new();
     File::from(error_reader).read_to_string(&mut reason)?;
-    let container = match process::wait(Some(child.pid), ChildWaitOptions::default())? {
-        Some((_, ChildWaitStatus::Exited(0))) => Ok(()),
+    let container = match child.wait()? {
+        ChildWaitStatus::Exited(0) => Ok(()),
         _ if reason.is_empty() => Err(io::Error::other("the copying process was killed")),
         _ => Err(io::Error::other(reason)),
     };
