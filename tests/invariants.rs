@@ -391,6 +391,10 @@ const MIGRATION_CALLERS: ExemptFiles = &[
     ("common/lithos_config/processes.rs", "processes files"),
     ("lithos/history/write.rs", "history files"),
     (
+        "lithos/tree/lifecycle/group.rs",
+        "the state that an upgrade hands over",
+    ),
+    (
         "lithos/tree/output_logs.rs",
         "logs, and those that a running container has open",
     ),

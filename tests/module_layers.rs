@@ -97,6 +97,7 @@ fn no_two_modules_import_each_other() {
 fn vagga_verwalter_and_the_shared_crates_have_no_import_cycles() {
     for directory in [
         "common",
+        "lifecycle",
         "cluster",
         "vagga/base",
         "vagga/compose",

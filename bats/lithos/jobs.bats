@@ -66,6 +66,21 @@ kill_tree() { kill -KILL "$TREE"; wait "$TREE" || true; }
     eventually has_runs 3
 }
 
+@test "max-restarts leaves a failing daemon stopped, also after a reload" {
+    script job 'max-restarts: 2' 'restart-timeout: 0.1' <<<'echo attempt; exit 1'
+    has_attempts() { [ "$(grep -cx attempt "$L/log/stderr/app.log")" -eq "$1" ]; }
+    has_failed() { grep -aq 'failed, exit code 1, 2 restarts' "$L"/run/metrics*values; }
+    echo 'job: {image: img.v1, config: /config/job.yaml}' | processes
+    start_tree
+    eventually has_failed
+    has_attempts 3
+    echo 'job: {image: img.v1, config: /config/job.yaml}' | switch
+    sleep 1.5
+    has_attempts 3
+    echo 'job: {image: img.v1, config: /config/job.yaml, revision: two}' | switch
+    eventually has_attempts 6
+}
+
 @test "tty gives a one-shot daemon a controlling terminal, whose whole output is logged" {
     script job 'tty: true' 'capabilities: []' <<<'grep -q "CapBnd:.0*$" /proc/self/status && test -t 0 && echo "terminal $TERM" >/dev/tty; seq 30000'
     echo 'job: {image: img.v1, config: /config/job.yaml, restart-on-success: false}' | processes

@@ -155,6 +155,8 @@ keys! {
         restart_timeout: u64 as FRACTIONAL_SECONDS = 1000,
         /// Exponential backoff between restarts after failures.
         restart_backoff: RestartBackoffConfig = ConfigKeyDefault::Map,
+        /// Maximum number of restarts after failures. The instance then stays `failed`. Defaults to no limit.
+        max_restarts: Option<u32>,
         /// Restarts only the process and reuses its container.
         restart_process_only: bool,
         /// Exit codes that do not count as failures.

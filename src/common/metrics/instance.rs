@@ -50,10 +50,12 @@ pub enum ServiceInstancePhase {
     Stopping,
     /// The instance exited on its own and will be restarted.
     Restarting,
+    /// The instance has failed more often than `max-restarts` allows, and stays stopped.
+    Failed,
 }
 
 /// The published name of each phase.
-const PHASE_NAMES: [(ServiceInstancePhase, &str); 7] = [
+const PHASE_NAMES: [(ServiceInstancePhase, &str); 8] = [
     (ServiceInstancePhase::Waiting, "waiting"),
     (ServiceInstancePhase::Starting, "starting"),
     (ServiceInstancePhase::Ready, "ready"),
@@ -61,6 +63,7 @@ const PHASE_NAMES: [(ServiceInstancePhase, &str); 7] = [
     (ServiceInstancePhase::Unhealthy, "unhealthy"),
     (ServiceInstancePhase::Stopping, "stopping"),
     (ServiceInstancePhase::Restarting, "restarting"),
+    (ServiceInstancePhase::Failed, "failed"),
 ];
 
 /// The reason why a service instance exited without being asked to stop.
@@ -124,8 +127,8 @@ pub fn published(metrics: &[(String, MetricValue)]) -> impl Iterator<Item = Publ
 }
 
 impl InstanceStateMetric {
-    /// Returns whether the instance is in a crash loop. `age` is the time since its last start
-    /// or exit.
+    /// Returns whether the instance is in a crash loop, or its restart limit has ended one. `age` is the time since its
+    /// last start or exit.
     pub fn is_crash_looping(&self, age: Duration) -> bool {
         let window_secs = match self.cause {
             Some(InstanceExitCause::Unhealthy) => UNHEALTHY_LOOP_WINDOW_SECS,
@@ -140,7 +143,7 @@ impl InstanceStateMetric {
             self.phase,
             ServiceInstancePhase::Ready | ServiceInstancePhase::Unhealthy
         ) && age.as_secs() > u64::from(recovery_secs);
-        exits_repeatedly && !has_recovered
+        self.phase == ServiceInstancePhase::Failed || exits_repeatedly && !has_recovered
     }
 
     /// Returns whether the instance has exited successfully at least once with its current configuration and
@@ -306,6 +309,7 @@ mod tests {
         let is_crash_looping =
             |text: &str, age| parse(text).unwrap().is_crash_looping(Duration::from_secs(age));
         assert!(!is_crash_looping("restarting, exit code 1, 1 restart", 0));
+        assert!(is_crash_looping("failed, exit code 1, 1 restart", 86_400));
         assert!(is_crash_looping(
             "restarting, exit code 1, 2 restarts, every 1 s",
             900

@@ -49,18 +49,6 @@ pub struct RestartRules {
     pub max_restarts: Option<u32>,
 }
 
-impl RestartRules {
-    /// Returns whether a service starts again after an exit. `restarts` counts its earlier automatic restarts.
-    pub fn allow_restart(self, has_failed: bool, restarts: u32) -> bool {
-        match self.policy {
-            _ if self.max_restarts.is_some_and(|max| restarts >= max) => false,
-            ServiceRestartPolicy::never => false,
-            ServiceRestartPolicy::on_failure => has_failed,
-            ServiceRestartPolicy::always => true,
-        }
-    }
-}
-
 keys! {
     /// The signal and the timeout with which a service is stopped.
     #[derive(Default)]

@@ -1,14 +1,16 @@
 //! Support for the files and the running containers of earlier releases.
 //!
-//! An upgrade restarts no container, so an init process can be of any release. Container records and the saved
-//! state of `lithos_tree` have only gained optional fields, and need no code here. An init process lists its
+//! An upgrade restarts no container, so an init process can be of any release. Container records have
+//! only gained optional fields, and need no code here. An init process lists its
 //! features in its status record, and a command that needs a missing one asks for a restart.
 
+mod instance_state;
 mod log_permissions;
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
+pub use self::instance_state::deserialize_instances;
 pub use self::log_permissions::{close_history_to_other_users, close_to_other_users};
 
 /// Returns a deleted log in `dir` that the init process `pid` still has open. An init that does not report its logs

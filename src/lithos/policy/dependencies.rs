@@ -1,35 +1,18 @@
 //! Validates the `after` key, which orders the starts and stops of the entries in one processes file.
 
-use std::collections::BTreeSet;
+use lifecycle::order::all_dependencies;
 
 use super::SandboxPolicyViolation;
 use crate::config::{ConfiguredProcessKind, ProcessesFileConfig};
 
-/// Returns the direct and indirect dependencies of the entry `name`. The result contains `name` if the entry
-/// is part of a cycle.
-pub fn transitive_dependencies<'a>(
-    name: &str,
-    direct_dependencies: impl Fn(&str) -> &'a [String],
-) -> BTreeSet<&'a str> {
-    let mut found = BTreeSet::new();
-    let mut pending = Vec::from_iter(direct_dependencies(name));
-    while let Some(dependency) = pending.pop() {
-        if found.insert(dependency.as_str()) {
-            pending.extend(direct_dependencies(dependency));
-        }
-    }
-    found
-}
-
 /// Checks the `after` key of the entry `name`.
 pub fn check_dependencies(processes: &ProcessesFileConfig, name: &str) -> Vec<SandboxPolicyViolation> {
     let after = |name: &str| {
-        processes
-            .get(name)
-            .map_or(&[][..], |entry| entry.after.as_slice())
+        let entry = processes.get(name).into_iter();
+        entry.flat_map(|entry| &entry.after).map(String::as_str)
     };
     let kind = |name: &str| processes.get(name).map(|entry| entry.kind);
-    let problem = |dependency: &String| match kind(dependency) {
+    let problem = |dependency| match kind(dependency) {
         _ if kind(name) == Some(ConfiguredProcessKind::Command) => {
             Some("a command starts as soon as `lithos cmd` runs it; remove this key".to_string())
         }
@@ -40,13 +23,13 @@ pub fn check_dependencies(processes: &ProcessesFileConfig, name: &str) -> Vec<Sa
         Some(ConfiguredProcessKind::Command | ConfiguredProcessKind::Job) => Some(format!(
             "{dependency:?} is not a daemon, so it never becomes ready; remove it from the list"
         )),
-        Some(_) if transitive_dependencies(dependency, after).contains(name) => Some(format!(
+        Some(_) if all_dependencies(dependency, after).contains(name) => Some(format!(
             "dependency cycle: {name:?} waits for {dependency:?}, which in turn waits for {name:?}; remove one \
              dependency of the cycle"
         )),
         Some(_) => None,
     };
-    let problems = after(name).iter().filter_map(problem);
+    let problems = after(name).filter_map(problem);
     problems
         .map(|text| SandboxPolicyViolation::new("after", text))
         .collect()

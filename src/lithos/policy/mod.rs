@@ -30,7 +30,7 @@ use crate::instance::{
 };
 
 pub use addresses::{BridgeAddress, BridgeAddressRegistry};
-pub use dependencies::{check_dependencies, transitive_dependencies};
+pub use dependencies::check_dependencies;
 pub use health::{declared_readiness_warning, is_in_private_volume, is_lithos_owned_port, readiness_warning};
 pub use ids::{ContainerUidAndGid, check_account, effective_ids, id_maps, to_host_id, to_kernel_id_map};
 pub use image::check_image;
@@ -90,6 +90,10 @@ pub fn check(
     if container.pid1 && container.restart_process_only {
         let text = "cannot be used together with restart-process-only; remove one of them";
         violations.push(SandboxPolicyViolation::new("pid1", text));
+    }
+    if container.max_restarts.is_some() && container.restart_process_only {
+        let text = "cannot be used together with restart-process-only; remove one of them";
+        violations.push(SandboxPolicyViolation::new("max-restarts", text));
     }
     violations.extend(variables::check_values(sandbox, container, instance));
     violations.extend(volumes::check(sandbox, container));

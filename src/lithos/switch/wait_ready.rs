@@ -341,7 +341,9 @@ impl SandboxConfigRolloutWaiter {
                 }
                 Some(true)
                     if uptime
-                        >= entry.map_or(Duration::ZERO, |entry| entry.probation(container.rapid_exits)) => {}
+                        >= entry.map_or(Duration::ZERO, |entry| {
+                            entry.probation(container.counts.rapid_exits)
+                        }) => {}
                 _ => missing.push(format!("{name} is not ready")),
             }
         }
@@ -400,7 +402,7 @@ mod tests {
             json,
             image: None,
             started: Some(started),
-            rapid_exits: 0,
+            counts: Default::default(),
             ready,
             claims: None,
         }

@@ -39,7 +39,7 @@ pub fn compute_preview(
     alternates: &ProcessesFileOverrides,
     only: Option<&str>,
 ) -> Result<ConfigReloadPreview, String> {
-    let mut lifecycle = ContainerSupervisionStateMachine::new(0);
+    let mut lifecycle = ContainerSupervisionStateMachine::default();
     lifecycle
         .restore_started_jobs(JobRunStore::open(&loaded.master.processes_dir(&loaded.path)).started_jobs());
     let mut problems = Vec::new();

@@ -1,13 +1,7 @@
-//! A state machine for the lifecycle of a container's main process. It turns events into actions, without I/O
-//! and without reading the clock.
+//! Drives the [`lifecycle`] of a container's main process, without I/O and without reading the clock.
 //!
-//! | State | Stop request | Liveness failure | Process exit | Deadline |
-//! |---|---|---|---|---|
-//! | `Running` | send stop signal, start timer | send stop signal, start timer | exit, or wait for an in-place restart | – |
-//! | `Draining` (after a stop request, with `drain-timeout`) | ignored | – | exit with code 0 | send stop signal, start timer |
-//! | `Stopping` | ignored | – | exit with code 0 | kill, exit with code 3 |
-//! | `Unhealthy` | enter `Stopping` with the remaining time | – | like `Running`, but always a failure | kill |
-//! | `AwaitingRestart` | exit with code 0 | – | – | restart |
+//! A stop request ends with exit code 0, or with code 3 after `kill-timeout`. A liveness failure stops the process in the
+//! same way, but counts as a failure. Only `restart-process-only` restarts the process here, in the same container.
 //!
 //! The stop signal is first sent only to the main process, so that a server can stop its workers in its own
 //! order. If the main process is a wrapper such as `sh -c` or `npm start`, it exits without waiting for the
@@ -16,7 +10,13 @@
 
 use std::time::{Duration, Instant};
 
+use common::service::{RestartRules, ServiceRestartPolicy};
+use lifecycle::{
+    Action, Backoff, Event, LifecycleRules, Outcome, Phase, Readiness, RestartCounts, ServiceLifecycle,
+    StopReason, StopStep, Stopwatch,
+};
 use sys::process::ChildWaitStatus;
+use sys::time::MonotonicTime;
 
 use crate::knot::message::ContainerExitStatus;
 use crate::knot::planning::spec::ProcessSupervisionSpec;
@@ -48,32 +48,18 @@ pub enum MainProcessAction {
     Exit(u8),
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum MainProcessLifecyclePhase {
-    Running,
-    /// A stop was requested, and the process keeps serving until it gets the stop signal at this time.
-    Draining(Instant),
-    /// A stop was requested. The process is killed at this deadline.
-    Stopping(Instant),
-    /// The process is being stopped after a liveness failure. Holds the kill deadline, or `None` once SIGKILL
-    /// has been sent.
-    Unhealthy(Option<Instant>),
-    /// Ctrl-C terminated the main process. The remaining processes received it too, and may clean up until
-    /// this deadline.
-    Interrupted(Instant),
-    /// The process has exited and is restarted in place at this time.
-    AwaitingRestart(Instant),
-}
-
 /// The lifecycle state machine of a container's main process. It starts in the `Running` state.
 #[derive(Debug, Clone)]
 pub struct MainProcessStateMachine {
     config: ProcessSupervisionSpec,
     daemon: bool,
-    state: MainProcessLifecyclePhase,
+    life: ServiceLifecycle,
+    clock: Stopwatch,
     started: Instant,
     /// The time at which the stop signal was sent.
-    stop_requested_at: Instant,
+    signalled_at: Instant,
+    /// Set if Ctrl-C has terminated the main process. The other processes received it too, and may clean up until then.
+    interrupted_until: Option<Instant>,
     /// Whether the process must not be restarted after it exits.
     is_last_run: bool,
     /// The wait status of a main process that has exited, and whether the OOM killer was involved. Both are
@@ -85,32 +71,63 @@ impl MainProcessStateMachine {
     /// Creates the state machine for a process that started at `now`. `daemon` is `false` for a one-off
     /// command.
     pub fn new(config: ProcessSupervisionSpec, daemon: bool, now: Instant) -> MainProcessStateMachine {
+        let mut clock = Stopwatch::default();
+        let started = Some(clock.read(now));
         MainProcessStateMachine {
             config,
             daemon,
-            state: MainProcessLifecyclePhase::Running,
+            life: ServiceLifecycle::resume(
+                Phase::Running(Readiness::Ready),
+                started,
+                RestartCounts::default(),
+            ),
+            clock,
             started: now,
-            stop_requested_at: now,
+            signalled_at: now,
+            interrupted_until: None,
             is_last_run: false,
             deferred_exit: None,
         }
     }
 
+    fn rules(&self) -> LifecycleRules {
+        let restarts = self.config.restart_in_place && self.daemon && !self.is_last_run;
+        LifecycleRules {
+            restart: RestartRules {
+                policy: if restarts {
+                    ServiceRestartPolicy::always
+                } else {
+                    ServiceRestartPolicy::never
+                },
+                max_restarts: None,
+            },
+            backoff: Backoff {
+                first: self.config.restart_timeout,
+                ..Backoff::default()
+            },
+            stop_timeout: Some(self.config.kill_timeout),
+            ..LifecycleRules::default()
+        }
+    }
+
+    fn apply(&mut self, event: impl FnOnce(MonotonicTime) -> Event, now: Instant) {
+        let time = self.clock.read(now);
+        self.life.handle(event(time), &self.rules(), time);
+    }
+
+    fn is_stop_requested(&self) -> bool {
+        matches!(self.life.phase(), Phase::Stopping(StopReason::Stop, _))
+    }
+
     /// Returns the time at which `deadline_passed` must be called, unless another event occurs first.
     pub fn deadline(&self) -> Option<Instant> {
-        match self.state {
-            MainProcessLifecyclePhase::Running => None,
-            MainProcessLifecyclePhase::Stopping(at)
-            | MainProcessLifecyclePhase::Draining(at)
-            | MainProcessLifecyclePhase::Interrupted(at)
-            | MainProcessLifecyclePhase::AwaitingRestart(at) => Some(at),
-            MainProcessLifecyclePhase::Unhealthy(at) => at,
-        }
+        self.interrupted_until
+            .or_else(|| self.clock.instant(self.life.deadline()?))
     }
 
     /// Returns `true` while the main process exists.
     pub fn is_running(&self) -> bool {
-        !matches!(self.state, MainProcessLifecyclePhase::AwaitingRestart(_)) && self.deferred_exit.is_none()
+        self.life.is_alive() && self.deferred_exit.is_none()
     }
 
     /// Gives a stopping process at least `extension` more time to exit, counted from `now`. The deadline is
@@ -118,77 +135,67 @@ impl MainProcessStateMachine {
     ///
     /// Returns the new deadline, or `None` if the process is not stopping.
     pub fn extend_stop_deadline(&mut self, extension: Duration, now: Instant) -> Option<Instant> {
-        match &mut self.state {
-            MainProcessLifecyclePhase::Stopping(at) | MainProcessLifecyclePhase::Unhealthy(Some(at)) => {
-                *at = (*at).max((now + extension).min(self.stop_requested_at + MAX_REQUESTED_TIMEOUT));
-                Some(*at)
-            }
-            _ => None,
-        }
+        let Phase::Stopping(_, StopStep::Grace(Some(current))) = self.life.phase() else {
+            return None;
+        };
+        let requested = (now + extension).min(self.signalled_at + MAX_REQUESTED_TIMEOUT);
+        let deadline = self.clock.read(requested).max(current);
+        self.apply(|_| Event::KillDeadline(deadline), now);
+        self.deadline()
     }
 
     /// Handles a request to stop the container.
     pub fn stop(&mut self, now: Instant) -> Vec<MainProcessAction> {
         self.is_last_run = true;
-        match self.state {
-            MainProcessLifecyclePhase::Running if self.config.drain_timeout.is_zero() => {
-                self.send_stop_signal(now)
-            }
-            MainProcessLifecyclePhase::Running => {
-                self.state = MainProcessLifecyclePhase::Draining(now + self.config.max_drain_time());
-                Vec::new()
-            }
-            MainProcessLifecyclePhase::Draining(_)
-            | MainProcessLifecyclePhase::Stopping(_)
-            | MainProcessLifecyclePhase::Interrupted(_) => Vec::new(),
-            MainProcessLifecyclePhase::Unhealthy(at) => {
-                self.state =
-                    MainProcessLifecyclePhase::Stopping(at.unwrap_or(now + self.config.kill_timeout));
-                Vec::new()
-            }
-            MainProcessLifecyclePhase::AwaitingRestart(_) => vec![MainProcessAction::Exit(0)],
+        // A repeated request must not shorten an extended deadline.
+        if self.is_stop_requested() || self.interrupted_until.is_some() {
+            return Vec::new();
         }
+        if !self.life.is_alive() {
+            return vec![MainProcessAction::Exit(0)];
+        }
+        let drain_time = if self.config.drain_timeout.is_zero() {
+            Duration::ZERO
+        } else {
+            self.config.max_drain_time()
+        };
+        self.apply(|time| Event::Stop(StopReason::Stop, time + drain_time), now);
+        self.deadline_passed(now)
     }
 
+    /// Returns whether the process keeps serving after a stop request, until its stop signal.
     pub fn is_draining(&self) -> bool {
-        matches!(self.state, MainProcessLifecyclePhase::Draining(_))
+        self.life.awaits_stop_signal()
     }
 
     /// Moves the stop signal of a draining process forward to `at`.
     pub fn end_drain(&mut self, at: Instant) {
-        if let MainProcessLifecyclePhase::Draining(deadline) = &mut self.state {
-            *deadline = at.min(*deadline);
+        if self.is_draining() {
+            self.apply(|time| Event::Stop(StopReason::Stop, time), at);
         }
-    }
-
-    fn send_stop_signal(&mut self, now: Instant) -> Vec<MainProcessAction> {
-        self.stop_requested_at = now;
-        self.state = MainProcessLifecyclePhase::Stopping(now + self.config.kill_timeout);
-        vec![MainProcessAction::Signal(self.config.stop_signal)]
     }
 
     /// Handles a failed liveness check.
     pub fn on_unhealthy(&mut self, now: Instant) -> Vec<MainProcessAction> {
-        if self.state != MainProcessLifecyclePhase::Running {
+        if !self.is_running() {
             return Vec::new();
         }
-        self.stop_requested_at = now;
-        self.state = MainProcessLifecyclePhase::Unhealthy(Some(now + self.config.kill_timeout));
-        vec![MainProcessAction::Signal(self.config.stop_signal)]
+        self.apply(|time| Event::Stop(StopReason::Failure, time), now);
+        self.deadline_passed(now)
     }
 
     /// Prevents any further restart of the process.
     pub fn disable_restart(&mut self) -> Vec<MainProcessAction> {
         self.is_last_run = true;
-        match self.state {
-            MainProcessLifecyclePhase::AwaitingRestart(_) => vec![MainProcessAction::Exit(0)],
+        match self.life.phase() {
+            Phase::Backoff(_) => vec![MainProcessAction::Exit(0)],
             _ => Vec::new(),
         }
     }
 
     /// Records that the process was restarted.
     pub fn on_restart(&mut self, now: Instant) {
-        self.state = MainProcessLifecyclePhase::Running;
+        self.apply(|_| Event::Started, now);
         self.started = now;
     }
 
@@ -199,17 +206,15 @@ impl MainProcessStateMachine {
         oom: bool,
         now: Instant,
     ) -> Vec<MainProcessAction> {
-        let action = match self.state {
-            MainProcessLifecyclePhase::Unhealthy(None) => {
+        let action = match self.life.phase() {
+            Phase::Stopping(_, StopStep::Killed(_)) => {
                 Some(MainProcessAction::SignalRemaining(libc::SIGKILL))
             }
-            MainProcessLifecyclePhase::Stopping(_) | MainProcessLifecyclePhase::Unhealthy(_) => {
+            Phase::Stopping(_, StopStep::Grace(_)) => {
                 Some(MainProcessAction::SignalOrphans(self.config.stop_signal))
             }
-            MainProcessLifecyclePhase::Running
-                if self.is_last_run && status == ChildWaitStatus::Signaled(libc::SIGINT) =>
-            {
-                self.state = MainProcessLifecyclePhase::Interrupted(now + self.config.kill_timeout);
+            Phase::Running(_) if self.is_last_run && status == ChildWaitStatus::Signaled(libc::SIGINT) => {
+                self.interrupted_until = Some(now + self.config.kill_timeout);
                 None
             }
             _ => return self.on_exit(status, oom, now),
@@ -230,11 +235,10 @@ impl MainProcessStateMachine {
     /// Handles the exit of the main process. `oom` is `true` if the OOM killer killed any process in the
     /// container.
     pub fn on_exit(&mut self, status: ChildWaitStatus, oom: bool, now: Instant) -> Vec<MainProcessAction> {
-        let stop = matches!(
-            self.state,
-            MainProcessLifecyclePhase::Draining(_) | MainProcessLifecyclePhase::Stopping(_)
-        );
-        let unhealthy = matches!(self.state, MainProcessLifecyclePhase::Unhealthy(_));
+        let stop = self.is_stop_requested();
+        let unhealthy = self.life.is_stopping() && !stop;
+        // These rules have no limit and no backoff, so they treat all outcomes alike.
+        self.apply(|_| Event::Exited(Outcome::Failure), now);
         let mut outcome = ContainerExitStatus {
             code: None,
             signal: None,
@@ -243,7 +247,7 @@ impl MainProcessStateMachine {
             uptime: now.saturating_duration_since(self.started).as_secs_f64(),
             stop,
             timeout: false,
-            restarts: self.config.restart_in_place && self.daemon && !self.is_last_run,
+            restarts: !self.life.has_exited(),
             unhealthy,
         };
         match status {
@@ -255,9 +259,6 @@ impl MainProcessStateMachine {
         }
         let code = outcome.knot_exit_code();
         if outcome.restarts {
-            self.state = MainProcessLifecyclePhase::AwaitingRestart(
-                (self.started + self.config.restart_timeout).max(now),
-            );
             return vec![MainProcessAction::Record(outcome)];
         }
         vec![MainProcessAction::Record(outcome), MainProcessAction::Exit(code)]
@@ -265,9 +266,17 @@ impl MainProcessStateMachine {
 
     /// Returns the actions that are due if the current deadline has passed.
     pub fn deadline_passed(&mut self, now: Instant) -> Vec<MainProcessAction> {
-        match self.state {
-            MainProcessLifecyclePhase::Draining(at) if now >= at => self.send_stop_signal(now),
-            MainProcessLifecyclePhase::Stopping(at) if now >= at => {
+        if self.interrupted_until.is_some_and(|until| now >= until) {
+            return self.on_remaining_exited(now);
+        }
+        let time = self.clock.read(now);
+        match self.life.poll(&self.rules(), false, time) {
+            Some(Action::Start) => vec![MainProcessAction::Start],
+            Some(Action::Stop) => {
+                self.signalled_at = now;
+                vec![MainProcessAction::Signal(self.config.stop_signal)]
+            }
+            Some(Action::Kill) if self.is_stop_requested() => {
                 let uptime = now.saturating_duration_since(self.started);
                 let after = self.config.kill_timeout;
                 vec![
@@ -275,16 +284,11 @@ impl MainProcessStateMachine {
                     MainProcessAction::Exit(3),
                 ]
             }
-            MainProcessLifecyclePhase::Unhealthy(Some(at)) if now >= at => {
-                self.state = MainProcessLifecyclePhase::Unhealthy(None);
-                match self.deferred_exit {
-                    Some(_) => vec![MainProcessAction::SignalRemaining(libc::SIGKILL)],
-                    None => vec![MainProcessAction::Signal(libc::SIGKILL)],
-                }
-            }
-            MainProcessLifecyclePhase::Interrupted(at) if now >= at => self.on_remaining_exited(now),
-            MainProcessLifecyclePhase::AwaitingRestart(at) if now >= at => vec![MainProcessAction::Start],
-            _ => Vec::new(),
+            Some(Action::Kill) => match self.deferred_exit {
+                Some(_) => vec![MainProcessAction::SignalRemaining(libc::SIGKILL)],
+                None => vec![MainProcessAction::Signal(libc::SIGKILL)],
+            },
+            Some(Action::KillAgain | Action::ReportUnready | Action::RestartUnhealthy) | None => Vec::new(),
         }
     }
 
@@ -430,7 +434,11 @@ mod tests {
         main.on_restart(later);
         let long = later + Duration::from_secs(3);
         main.on_exit(ChildWaitStatus::Exited(5), false, long);
-        assert_eq!(main.deadline_passed(long), [MainProcessAction::Start], "at once");
+        assert_eq!(
+            main.clone().deadline_passed(long),
+            [MainProcessAction::Start],
+            "at once"
+        );
         assert_eq!(main.stop(long), [MainProcessAction::Exit(0)]);
         let mut command = MainProcessStateMachine::new(rules, false, now);
         assert_eq!(

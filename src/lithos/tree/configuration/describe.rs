@@ -46,6 +46,7 @@ pub fn describe_instance(
             max: Duration::from_millis(backoff.max),
             jitter: backoff.jitter,
         }),
+        max_restarts: container.max_restarts,
         // Always wait for `lithos_knot` to report readiness, even if no readiness check is configured. The
         // instance is then ready once its service process has started, and not already when its container is
         // created.

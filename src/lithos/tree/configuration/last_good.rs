@@ -77,7 +77,7 @@ mod tests {
         let t = sys::testing::TestTempDir::new();
         std::fs::create_dir(t.0.join("last-good")).unwrap();
         assert!(read(&t.0).unwrap().is_empty());
-        let mut lifecycle = ContainerSupervisionStateMachine::new(1);
+        let mut lifecycle = ContainerSupervisionStateMachine::default();
         let entries = [(
             "web".to_string(),
             ConfigReadResult::Good(DesiredDaemonConfig::default()),

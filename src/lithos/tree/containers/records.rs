@@ -13,6 +13,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use lifecycle::RestartCounts;
 use serde_derive::{Deserialize, Serialize};
 use sys::cgroup::scope_name;
 use sys::fs::replace;
@@ -42,24 +43,14 @@ pub struct ContainerRecord {
     pub cgroup: String,
     /// The container's start time.
     pub started_at: MonotonicTime,
-    /// The container's restart backoff state.
-    pub throttle: SavedRestartBackoff,
+    #[serde(rename = "throttle")]
+    pub counts: RestartCounts,
     /// Hashes of the configuration files from which the container was started, if known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub origin: Option<ContainerConfigFingerprints>,
     /// The persistent volume directories and the IP address that the container uses. `None` if they are unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub claims: Option<ClaimedDirsAndAddress>,
-}
-
-/// The persisted state that determines a container's restart backoff.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct SavedRestartBackoff {
-    /// The number of consecutive times that the container exited soon after starting, before its current
-    /// start.
-    #[serde(rename = "ends")]
-    pub rapid_exits: u32,
 }
 
 /// The directory that stores the records of running containers.
@@ -207,9 +198,7 @@ impl ContainerRecord {
             boot_id: proc::boot_id(),
             cgroup: group.unwrap_or_default(),
             started_at: alive.started.unwrap_or_default(),
-            throttle: SavedRestartBackoff {
-                rapid_exits: alive.rapid_exits,
-            },
+            counts: alive.counts,
             origin: None,
             claims: alive.claims.cloned(),
         }
@@ -233,7 +222,11 @@ mod tests {
             boot_id: "b".into(),
             cgroup: String::new(),
             started_at: MonotonicTime::from_millis(9),
-            throttle: SavedRestartBackoff { rapid_exits: 2 },
+            counts: RestartCounts {
+                rapid_exits: 2,
+                limited: 1,
+                unhealthy: 0,
+            },
             origin: None,
             claims: None,
         };

@@ -3,15 +3,15 @@
 
 use std::collections::BTreeMap;
 
+use lifecycle::{Phase, Readiness, RestartCounts, ServiceLifecycle};
 use sys::fs::InodeAndBirthTime;
 use sys::time::MonotonicTime;
 
 use super::ContainerSupervisionStateMachine;
 use super::claims::ClaimedDirsAndAddress;
 use super::desired::{DesiredDaemonConfig, split_name};
-use super::exit_history::ContainerExitHistory;
 use super::group::{DaemonInstanceGroup, DesiredDaemonConfigStatus};
-use super::slot::{ContainerLifecyclePhase, SupervisedContainerInstance};
+use super::slot::SupervisedContainerInstance;
 use crate::instance::ContainerInstanceConfig;
 
 /// A container that was already running when the supervisor started.
@@ -27,9 +27,7 @@ pub struct DiscoveredContainer {
     pub image: Option<InodeAndBirthTime>,
     /// The start time. An unknown start time is treated as the time of adoption.
     pub started: Option<MonotonicTime>,
-    /// The number of consecutive times that the container exited soon after starting, before its current
-    /// start.
-    pub rapid_exits: u32,
+    pub counts: RestartCounts,
     /// The result of the readiness check, or `None` if it is still pending.
     pub ready: Option<bool>,
     /// The persistent volume directories and the IP address that the container uses, according to its on-disk
@@ -71,34 +69,27 @@ impl ContainerSupervisionStateMachine {
         if is_job {
             self.started_jobs.insert(key.to_string(), found.json.clone());
         }
-        let state = ContainerLifecyclePhase::Running {
-            pid: found.pid,
-            json: found.json,
-            ready: is_job || found.ready == Some(true),
-            stop: false,
+        let readiness = if is_job || found.ready == Some(true) {
+            Readiness::Ready
+        } else {
+            Readiness::Pending(None)
         };
+        let slot_start = found.started.unwrap_or(now).min(now);
         let slot = SupervisedContainerInstance {
-            state,
-            started: Some(found.started.unwrap_or(now).min(now)),
-            rapid_exits: found.rapid_exits,
-            kill_at: None,
-            probation_end: None,
+            life: ServiceLifecycle::resume(Phase::Running(readiness), Some(slot_start), found.counts),
+            json: Some(found.json),
+            pid: Some(found.pid),
             image: group.entry().and_then(|entry| entry.instance(index)?.image),
             claims: found.claims,
-            blocked_by: None,
-            history: ContainerExitHistory::default(),
             is_job,
-            is_restart_requested: false,
-            failure: None,
-            release: None,
+            ..SupervisedContainerInstance::default()
         };
-        let slot_start = slot.started.unwrap_or(now);
         group.slots.insert(index, slot);
         group.record_image(index, found.image);
         group.infer_missing_claims();
         let probation_end = group.probation_end(index, slot_start).filter(|at| *at > now);
         if let Some(slot) = group.slots.get_mut(&index) {
-            slot.probation_end = probation_end.filter(|_| slot.is_serving());
+            slot.probation_end = probation_end.filter(|_| slot.life.is_serving());
         }
         if is_job {
             return true;

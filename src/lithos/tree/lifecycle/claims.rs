@@ -19,12 +19,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use serde_derive::{Deserialize, Serialize};
+use sys::time::MonotonicTime;
 
+use super::ContainerSupervisionStateMachine;
 use super::dependencies::find_unready_dependency;
 use super::desired::{DesiredContainerInstance, split_name};
 use super::group::{DaemonInstanceGroup, DesiredDaemonConfigStatus};
 use super::slot::SupervisedContainerInstance;
-use super::{ContainerSupervisionStateMachine, ContainerSupervisorAction};
 use crate::policy::BridgeAddress;
 
 /// A host directory that a container writes to and that outlives the container.
@@ -141,7 +142,7 @@ fn claims_to_be_released(
         DesiredDaemonConfigStatus::Unknown | DesiredDaemonConfigStatus::Removed => true,
         DesiredDaemonConfigStatus::Is(_) => next.is_none_or(|next| !slot.matches(next)),
     };
-    if !will_exit && !slot.is_stopping() {
+    if !will_exit && !slot.life.is_stopping() {
         return None;
     }
     match (&slot.claims, next) {
@@ -162,7 +163,7 @@ pub fn find_blocker(
     slot: Option<&SupervisedContainerInstance>,
 ) -> Option<StartBlockingContainer> {
     let mut needed = instance.claims()?;
-    if let Some(slot) = slot.filter(|slot| slot.started.is_some()) {
+    if let Some(slot) = slot.filter(|slot| slot.life.started().is_some()) {
         needed = needed.without(slot.claims.as_ref()?);
     }
     if needed == ClaimedDirsAndAddress::default() {
@@ -223,14 +224,14 @@ impl ContainerSupervisionStateMachine {
     /// In a rolling update, an old instance keeps its directories and IP address until its replacement is
     /// ready. The updates of two services deadlock if the new instance of each needs a resource that the old
     /// instance of the other still holds, or if one needs the resource and the other waits for its readiness.
-    pub(super) fn break_deadlocks(&mut self) -> Vec<ContainerSupervisorAction> {
+    pub(super) fn break_deadlocks(&mut self, now: MonotonicTime) {
         let waits = self.slots().filter_map(|(key, _, slot)| {
             let blocker = slot
                 .blocked_by
                 .as_ref()
                 .filter(|blocker| !blocker.is_dependency)?;
             let (other, index) = split_name(&blocker.name)?;
-            let stays = !self.slot(other, index)?.is_stopping();
+            let stays = !self.slot(other, index)?.life.is_stopping();
             stays.then(|| (key.to_string(), other.to_string(), index))
         });
         let waits: Vec<(String, String, u32)> = waits.collect();
@@ -240,17 +241,15 @@ impl ContainerSupervisionStateMachine {
             let is_blocked = waits.iter().any(|(waiter, _, _)| *waiter == blocker.name);
             is_blocked.then(|| key.to_string())
         }));
-        let mut actions = Vec::new();
         for (_, other, index) in waits.iter().filter(|(_, other, _)| waiting.contains(other)) {
             let slot = self
                 .groups
                 .get_mut(other)
                 .and_then(|group| group.slots.get_mut(index));
-            if slot.is_some_and(SupervisedContainerInstance::mark_stopping) {
-                actions.push(ContainerSupervisorAction::Stop(format!("{other}.{index}")));
+            if let Some(slot) = slot {
+                slot.stop(now);
             }
         }
-        actions
     }
 }
 
@@ -302,7 +301,7 @@ mod tests {
     /// Builds a state machine in which the given services are running and ready. Each is a pair of
     /// `SANDBOX/PROCESS` and its persistent directory.
     fn running_lifecycle(entries: &[(&str, &str)]) -> ContainerSupervisionStateMachine {
-        let mut lifecycle = ContainerSupervisionStateMachine::new(1);
+        let mut lifecycle = ContainerSupervisionStateMachine::default();
         lifecycle.configure(&config_with_directories(entries), at(0));
         for (key, _) in entries {
             let name = format!("{}.0", key.trim_end_matches('+'));
@@ -404,14 +403,14 @@ mod tests {
             ..discovered_container(0, json)
         };
         for (key, waits) in [("a/new", true), ("b/new", false)] {
-            let mut lifecycle = ContainerSupervisionStateMachine::new(1);
+            let mut lifecycle = ContainerSupervisionStateMachine::default();
             lifecycle.adopt(old("x"), at(0));
             lifecycle.configure(&config_with_directories(&[(key, "/srv")]), at(1));
             assert_eq!(lifecycle.blocked_instances().len(), usize::from(waits), "{key}");
         }
         // The directories that the container uses become known as soon as a configuration that matches the
         // container is read.
-        let mut lifecycle = ContainerSupervisionStateMachine::new(1);
+        let mut lifecycle = ContainerSupervisionStateMachine::default();
         lifecycle.adopt(old("/srv"), at(0));
         lifecycle.configure(&config_with_directories(&[("a/old", "/srv")]), at(1));
         lifecycle.configure(

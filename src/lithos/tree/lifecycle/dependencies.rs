@@ -1,6 +1,6 @@
 //! Orders starts and stops by the `after` key of the processes file.
 //!
-//! A container starts only while each of its dependencies has a ready instance. A dependency gets its stop
+//! A container starts only while each of its dependencies has a ready or exited instance. A dependency gets its stop
 //! request only when none of its dependents is stopping any more. The exit of a dependency never stops a
 //! running dependent.
 //!
@@ -13,17 +13,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use lifecycle::order::{self, FailedDependency};
+
+use super::ContainerSupervisionStateMachine;
 use super::claims::StartBlockingContainer;
-use super::desired::{DesiredDaemonConfig, split_name};
+use super::desired::DesiredDaemonConfig;
 use super::group::DaemonInstanceGroup;
 use super::slot::SupervisedContainerInstance;
-use super::{ContainerSupervisionStateMachine, ContainerSupervisorAction};
-use crate::policy::transitive_dependencies;
 
-fn all_dependencies<'a>(groups: &'a BTreeMap<String, DaemonInstanceGroup>, key: &str) -> BTreeSet<&'a str> {
-    transitive_dependencies(key, |key| {
-        groups.get(key).map_or(&[][..], DaemonInstanceGroup::dependencies)
-    })
+fn direct_dependencies<'a>(
+    groups: &'a BTreeMap<String, DaemonInstanceGroup>,
+    key: &str,
+) -> impl Iterator<Item = &'a str> + use<'a> {
+    let group = groups.get(key).into_iter();
+    group.flat_map(|group| group.dependencies()).map(String::as_str)
 }
 
 /// Returns a dependency of the entry `key` that is configured to run but has no ready instance.
@@ -33,7 +36,9 @@ pub fn find_unready_dependency(
     entry: &DesiredDaemonConfig,
 ) -> Option<StartBlockingContainer> {
     let name = entry.after.iter().find(|name| {
-        groups.get(*name).is_some_and(is_unready) && !all_dependencies(groups, name).contains(key)
+        groups.get(*name).is_some_and(is_unready)
+            && !order::all_dependencies(name.as_str(), |other| direct_dependencies(groups, other))
+                .contains(key)
     })?;
     Some(StartBlockingContainer {
         name: name.clone(),
@@ -50,49 +55,30 @@ fn is_unready(group: &DaemonInstanceGroup) -> bool {
         return false;
     };
     // Without a rolling update, the current reload stops every outdated container.
-    let keeps_running = |index: u32, slot: &SupervisedContainerInstance| {
-        entry.max_unavailable.is_some() || entry.instance(index).is_some_and(|desired| slot.matches(desired))
+    let is_replaced = |index: u32, slot: &SupervisedContainerInstance| {
+        let is_current = entry.instance(index).is_some_and(|desired| slot.matches(desired));
+        slot.life.is_alive() && entry.max_unavailable.is_none() && !is_current
     };
     let mut slots = group.slots.iter();
-    // A readiness check ends at its timeout, so a dependent that waited any longer would never start.
-    let ends_wait =
-        |slot: &SupervisedContainerInstance| slot.is_serving() || slot.has_missed_readiness_timeout();
-    !slots.any(|(index, slot)| ends_wait(slot) && keeps_running(*index, slot))
+    !slots.any(|(index, slot)| {
+        slot.life.releases_dependents(FailedDependency::Releases) && !is_replaced(*index, slot)
+    })
 }
 
 impl ContainerSupervisionStateMachine {
-    /// Removes the stop requests from `actions` that must wait for a dependent to exit, and remembers them.
-    pub(super) fn order_stops(
-        &mut self,
-        mut actions: Vec<ContainerSupervisorAction>,
-    ) -> Vec<ContainerSupervisorAction> {
-        actions.retain(|action| match action {
-            ContainerSupervisorAction::Stop(name) if self.has_stopping_dependent(name) => {
-                self.deferred_stops.insert(name.clone());
-                false
-            }
-            _ => true,
+    /// Returns the keys of the entries whose pending stop signals must wait for a dependent to exit.
+    pub(super) fn entries_with_held_stops(&self) -> BTreeSet<String> {
+        let dependents = self.groups.iter().filter(|(_, group)| {
+            !group.dependencies().is_empty() && group.slots.values().any(|slot| slot.life.is_stopping())
         });
-        actions
-    }
-
-    /// Returns the remembered stop requests, which the caller must pass to `order_stops` again.
-    pub(super) fn take_deferred_stops(&mut self) -> Vec<ContainerSupervisorAction> {
-        let names = std::mem::take(&mut self.deferred_stops).into_iter();
-        let names = names.filter(|name| self.is_stop_requested(name));
-        names.map(ContainerSupervisorAction::Stop).collect()
-    }
-
-    fn has_stopping_dependent(&self, name: &str) -> bool {
-        let Some((key, _)) = split_name(name) else {
-            return false;
-        };
-        self.groups.iter().any(|(other, group)| {
-            !group.dependencies().is_empty()
-                && group.slots.values().any(SupervisedContainerInstance::is_stopping)
-                && all_dependencies(&self.groups, other).contains(key)
-                && !all_dependencies(&self.groups, key).contains(other.as_str())
-        })
+        let dependents = Vec::from_iter(dependents.map(|(key, _)| key.as_str()));
+        let direct = |key| direct_dependencies(&self.groups, key);
+        let held = self.groups.iter().filter(|(key, group)| {
+            !dependents.is_empty()
+                && group.slots.values().any(|slot| slot.life.awaits_stop_signal())
+                && order::has_stopping_dependent(key.as_str(), dependents.iter().copied(), direct)
+        });
+        held.map(|(key, _)| key.clone()).collect()
     }
 }
 
@@ -100,7 +86,8 @@ impl ContainerSupervisionStateMachine {
 mod tests {
     use super::super::tests::{action_strings, at, entry};
     use super::super::{
-        ConfigReadResult, ContainerExitDetails, ContainerLifecycleEvent, SandboxConfigReadResults,
+        ConfigReadResult, ContainerExitDetails, ContainerLifecycleEvent, ContainerSupervisorAction,
+        SandboxConfigReadResults,
     };
     use super::*;
 
@@ -139,7 +126,7 @@ mod tests {
     }
 
     fn running_chain() -> ContainerSupervisionStateMachine {
-        let mut lifecycle = ContainerSupervisionStateMachine::new(1);
+        let mut lifecycle = ContainerSupervisionStateMachine::default();
         let mut actions = starts_and_stops(&lifecycle.configure(&config(&CHAIN, "a"), at(0)));
         assert_eq!(lifecycle.deadline(), None, "waiting needs no timer");
         for process in ["db", "cache", "api"] {
@@ -187,13 +174,28 @@ mod tests {
 
     #[test]
     fn dependent_starts_when_the_readiness_check_of_its_dependency_times_out() {
-        let mut lifecycle = ContainerSupervisionStateMachine::new(1);
+        let mut lifecycle = ContainerSupervisionStateMachine::default();
         lifecycle.configure(&config(&CHAIN, "a"), at(0));
         step(&mut lifecycle, "db", ContainerLifecycleEvent::Started(7));
         assert_eq!(
             step(&mut lifecycle, "db", ContainerLifecycleEvent::Ready(false)),
             ["start app/cache.0 a"]
         );
+    }
+
+    #[test]
+    fn dependent_starts_when_its_dependency_stays_stopped() {
+        let mut config = config(&CHAIN, "a");
+        if let ConfigReadResult::Good(sandboxes) = &mut config
+            && let Some(ConfigReadResult::Good(entries)) = sandboxes.get_mut("app")
+            && let Some(ConfigReadResult::Good(db)) = entries.get_mut("db")
+        {
+            db.instances[0].max_restarts = Some(0);
+        }
+        let mut lifecycle = ContainerSupervisionStateMachine::default();
+        lifecycle.configure(&config, at(0));
+        step(&mut lifecycle, "db", ContainerLifecycleEvent::Started(7));
+        assert_eq!(step(&mut lifecycle, "db", EXITED), ["start app/cache.0 a"]);
     }
 
     #[test]
@@ -205,7 +207,7 @@ mod tests {
 
     #[test]
     fn cycle_blocks_neither_starts_nor_stops() {
-        let mut lifecycle = ContainerSupervisionStateMachine::new(1);
+        let mut lifecycle = ContainerSupervisionStateMachine::default();
         let actions = lifecycle.configure(&config(&[("a", "b"), ("b", "a")], "x"), at(0));
         assert_eq!(starts_and_stops(&actions).len(), 2);
         assert_eq!(starts_and_stops(&lifecycle.terminate(at(1))).len(), 2);

@@ -2,9 +2,12 @@
 //! plain data types that `configuration::read` builds from the configuration files.
 
 use std::collections::BTreeMap;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use common::service::{RestartRules, ServiceRestartPolicy};
+use lifecycle::{Backoff, DelayOrigin, LifecycleRules, ReadinessRule};
 use serde_derive::{Deserialize, Serialize};
 use sys::fs::InodeAndBirthTime;
 use sys::listen::TcpListenOptions;
@@ -32,6 +35,9 @@ pub struct DesiredContainerInstance {
     /// The exponential backoff for repeated failures, if enabled.
     #[serde(default)]
     pub backoff: Option<RestartBackoffPolicy>,
+    /// The maximum number of restarts after failures.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_restarts: Option<u32>,
     /// Whether `lithos_knot` reports readiness. If not, the container is ready as soon as it runs.
     #[serde(default)]
     #[serde(rename = "waits")]
@@ -83,6 +89,37 @@ pub struct OutputLogFile {
 const MIN_PROBATION: Duration = Duration::from_secs(1);
 
 impl DesiredContainerInstance {
+    /// Returns the rules for starts and exits. The running container determines those for its stop.
+    pub fn rules(&self) -> LifecycleRules {
+        let backoff = self.backoff.unwrap_or_default();
+        LifecycleRules {
+            restart: RestartRules {
+                policy: if self.stays_exited {
+                    ServiceRestartPolicy::on_failure
+                } else {
+                    ServiceRestartPolicy::always
+                },
+                max_restarts: self.max_restarts,
+            },
+            backoff: Backoff {
+                first: self.restart_timeout,
+                max: backoff.max,
+                origin: DelayOrigin::Start,
+                jitter_percent: backoff.jitter,
+                jitter_seed: BuildHasherDefault::<DefaultHasher>::default().hash_one(&self.name),
+            },
+            repeats_batches: true,
+            retries_setup: true,
+            restart_awaits_dependencies: true,
+            readiness: if self.reports_readiness {
+                ReadinessRule::Reported
+            } else {
+                ReadinessRule::AtStart
+            },
+            ..LifecycleRules::default()
+        }
+    }
+
     /// Returns whether a running container with the JSON configuration `json` and the given `image` is up to
     /// date with this desired instance. An unknown image matches any image.
     pub fn matches(&self, json: &str, image: Option<InodeAndBirthTime>) -> bool {
@@ -114,7 +151,7 @@ impl DesiredContainerInstance {
 }
 
 /// The settings for a restart delay that doubles each time the container exits again soon after starting.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestartBackoffPolicy {
     /// The maximum delay. A container that runs for longer than this resets the backoff.
     #[serde(with = "sys::time::duration_as_millis")]

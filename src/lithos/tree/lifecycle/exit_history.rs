@@ -12,12 +12,13 @@ use common::metrics::instance::{
     InstanceExitCause, InstanceStateMetric, MAX_REPORTED_EXIT_INTERVAL_SECS, MAX_REPORTED_RESTARTS,
     ServiceInstancePhase,
 };
+use lifecycle::{FinalState, Outcome, Phase, Readiness};
 use serde_derive::{Deserialize, Serialize};
 use sys::time::{MonotonicTime, millis};
 
 use super::ContainerExitDetails;
 use super::desired::DesiredContainerInstance;
-use super::slot::{ContainerLifecyclePhase, SupervisedContainerInstance};
+use super::slot::SupervisedContainerInstance;
 
 /// The time that a process must run before exit code 0 counts as a successfully completed run. Applies only
 /// if `normal-exit-codes` does not list 0.
@@ -31,8 +32,6 @@ const MIN_UNDECLARED_RUN_TIME: Duration = Duration::from_secs(1);
 #[serde(default)]
 pub struct ContainerExitHistory {
     restarts: u32,
-    /// The number of recent restarts after a failed health check.
-    pub unhealthy_restarts: u32,
     cause: Option<InstanceExitCause>,
     /// The time of the last exit.
     #[serde(rename = "ended")]
@@ -40,9 +39,6 @@ pub struct ContainerExitHistory {
     /// The time between the last two exits, in seconds.
     #[serde(rename = "pace")]
     exit_interval_secs: u32,
-    /// Whether the container failed to become ready within its readiness timeout.
-    #[serde(rename = "late")]
-    pub readiness_timed_out: bool,
     /// The time since which a batch worker has counted as ready. A
     /// worker that exits normally after each batch stays ready between its runs. `None` unless the last run
     /// completed normally.
@@ -51,8 +47,8 @@ pub struct ContainerExitHistory {
 }
 
 impl ContainerExitHistory {
-    /// Records an unrequested exit that is followed by a restart.
-    pub fn record_restart(&mut self, cause: InstanceExitCause, now: MonotonicTime) {
+    /// Records an unrequested exit that does not complete a run.
+    fn record_failure(&mut self, cause: InstanceExitCause, will_restart: bool, now: MonotonicTime) {
         let interval_secs = millis(now.duration_since(self.last_exit_at))
             .div_ceil(1000)
             .max(1);
@@ -62,11 +58,8 @@ impl ContainerExitHistory {
                 .min(MAX_REPORTED_EXIT_INTERVAL_SECS);
         }
         *self = ContainerExitHistory {
-            restarts: (self.restarts + 1).min(MAX_REPORTED_RESTARTS),
+            restarts: (self.restarts + u32::from(will_restart)).min(MAX_REPORTED_RESTARTS),
             cause: Some(cause),
-            unhealthy_restarts: self
-                .unhealthy_restarts
-                .saturating_add((cause == InstanceExitCause::Unhealthy).into()),
             last_exit_at: now,
             worker_ready_since: None,
             ..*self
@@ -87,32 +80,34 @@ impl ContainerExitHistory {
 }
 
 impl SupervisedContainerInstance {
-    /// Returns whether the exit completes a batch of work, meaning that the process became ready and then
-    /// exited normally.
-    pub fn completes_run(&self, end: &ContainerExitDetails) -> bool {
-        let is_normal = match end.cause {
-            InstanceExitCause::Code(_) if end.normal => true,
-            InstanceExitCause::Code(0) => end.uptime >= MIN_UNDECLARED_RUN_TIME,
+    /// Classifies the exit of the running process. `desired` is `None` if the process restarts in place.
+    pub fn outcome(&self, desired: Option<&DesiredContainerInstance>, end: &ContainerExitDetails) -> Outcome {
+        let is_complete = match (end.cause, desired.filter(|desired| desired.stays_exited)) {
+            (InstanceExitCause::Unhealthy, _) => return Outcome::Unhealthy,
+            (InstanceExitCause::Code(code), Some(desired)) => {
+                // A program that handles the stop signal often exits with code 0 without finishing its work.
+                let is_normal = (code == 0 || end.normal) && !end.stop_requested;
+                is_normal && (desired.lacks_readiness_check || self.life.is_serving())
+            }
+            (InstanceExitCause::Code(code), None) => {
+                let is_normal = end.normal || code == 0 && end.uptime >= MIN_UNDECLARED_RUN_TIME;
+                is_normal && self.life.is_serving()
+            }
             _ => false,
         };
-        is_normal && self.is_serving()
-    }
-
-    /// Like [`Self::completes_run`], for an instance that does not run again afterwards.
-    pub fn completes_only_run(&self, desired: &DesiredContainerInstance, end: &ContainerExitDetails) -> bool {
-        let is_normal = matches!(end.cause, InstanceExitCause::Code(code) if code == 0 || end.normal);
-        // A program that handles the stop signal often exits with code 0 without finishing its work.
-        is_normal && !end.stop_requested && (desired.lacks_readiness_check || self.is_serving())
-    }
-
-    /// Records an exit after which the container restarts with the same configuration. `completed` is `true`
-    /// if the process finished its work normally. The caller must get that value from `completes_run` before
-    /// it changes the instance's state.
-    pub fn record_exit(&mut self, cause: InstanceExitCause, completed: bool, now: MonotonicTime) {
-        if !completed {
-            return self.history.record_restart(cause, now);
+        if is_complete {
+            Outcome::Success
+        } else {
+            Outcome::Failure
         }
-        let started = self.started.unwrap_or(now);
+    }
+
+    /// Records an unrequested exit, after the lifecycle has handled it.
+    pub fn record_exit(&mut self, cause: InstanceExitCause, outcome: Outcome, now: MonotonicTime) {
+        if outcome != Outcome::Success {
+            return self.history.record_failure(cause, !self.life.has_exited(), now);
+        }
+        let started = self.life.started().unwrap_or(now);
         self.history.worker_ready_since.get_or_insert(started);
         // The process exited normally. Record that as the cause only if no failure has been counted, so that
         // a nonzero restart count is always shown with the cause of a failure.
@@ -125,9 +120,9 @@ impl SupervisedContainerInstance {
     /// succeeded, and its current run has not failed.
     pub fn is_healthy_worker(&self) -> bool {
         self.history.worker_ready_since.is_some()
-            && !self.history.readiness_timed_out
-            && !self.is_stopping()
-            && !self.is_unhealthy()
+            && self.life.phase() != Phase::Running(Readiness::TimedOut)
+            && !self.life.is_stopping()
+            && !self.life.is_unhealthy()
     }
 
     /// Returns the instance's status and the time of its last start or exit.
@@ -137,19 +132,18 @@ impl SupervisedContainerInstance {
             cause,
             last_exit_at: ended,
             exit_interval_secs: pace,
-            readiness_timed_out: late,
             worker_ready_since,
-            unhealthy_restarts: _,
         } = self.history;
-        let phase = match self.state {
-            _ if self.is_stopping() => ServiceInstancePhase::Stopping,
-            _ if self.is_unhealthy() => ServiceInstancePhase::Unhealthy,
+        let phase = match self.life.phase() {
+            Phase::Stopping(..) => ServiceInstancePhase::Stopping,
+            _ if self.life.is_unhealthy() => ServiceInstancePhase::Unhealthy,
             _ if self.is_healthy_worker() => ServiceInstancePhase::Ready,
-            ContainerLifecyclePhase::Waiting { .. } if restarts > 0 => ServiceInstancePhase::Restarting,
-            ContainerLifecyclePhase::Waiting { .. } => ServiceInstancePhase::Waiting,
-            ContainerLifecyclePhase::Running { ready: true, .. } => ServiceInstancePhase::Ready,
-            _ if late => ServiceInstancePhase::Unready,
-            _ => ServiceInstancePhase::Starting,
+            Phase::Exited(FinalState::Failed) => ServiceInstancePhase::Failed,
+            Phase::Waiting | Phase::Backoff(_) if restarts > 0 => ServiceInstancePhase::Restarting,
+            Phase::Waiting | Phase::Backoff(_) | Phase::Exited(_) => ServiceInstancePhase::Waiting,
+            Phase::Running(Readiness::Ready) => ServiceInstancePhase::Ready,
+            Phase::Running(Readiness::TimedOut) => ServiceInstancePhase::Unready,
+            Phase::Starting | Phase::Running(Readiness::Pending(_)) => ServiceInstancePhase::Starting,
         };
         let instance = InstanceStateMetric {
             phase,
@@ -157,7 +151,7 @@ impl SupervisedContainerInstance {
             cause,
             exit_interval_secs: pace,
         };
-        let started = worker_ready_since.or(self.started).unwrap_or_default();
+        let started = worker_ready_since.or(self.life.started()).unwrap_or_default();
         (instance, started.max(ended))
     }
 }

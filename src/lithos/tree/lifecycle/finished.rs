@@ -3,12 +3,15 @@
 use std::collections::BTreeMap;
 
 use common::metrics::instance::InstanceExitCause;
+use lifecycle::{FinalState, Outcome, Phase, RestartCounts, ServiceLifecycle};
 use sys::time::MonotonicTime;
 
 use super::ContainerSupervisionStateMachine;
 use super::desired::{DaemonConfigLookupResult, SandboxConfigReadResults, look_up_entry, split_name};
 use super::group::DaemonInstanceGroup;
-use super::slot::{ContainerLifecyclePhase, SupervisedContainerInstance};
+use super::slot::SupervisedContainerInstance;
+
+const FINISHED: Phase = Phase::Exited(FinalState::Finished);
 
 /// The JSON configuration with which each instance has finished, by instance name.
 pub type FinishedInstances = BTreeMap<String, String>;
@@ -22,7 +25,7 @@ impl ContainerSupervisionStateMachine {
     pub fn finished_instances(&self) -> FinishedInstances {
         let mut all = self.finished_earlier.clone();
         for (key, index, slot) in self.slots() {
-            if slot.state == ContainerLifecyclePhase::FINISHED {
+            if slot.life.phase() == FINISHED {
                 let name = format!("{key}.{index}");
                 let json = self.desired_instance(&name).map(|desired| desired.json.clone());
                 all.extend(json.map(|json| (name, json)));
@@ -64,9 +67,10 @@ impl ContainerSupervisionStateMachine {
 }
 
 fn finished_slot(now: MonotonicTime) -> SupervisedContainerInstance {
-    let mut slot = SupervisedContainerInstance::waiting(now);
-    slot.record_exit(InstanceExitCause::Code(0), true, now);
-    slot.state = ContainerLifecyclePhase::FINISHED;
-    slot.started = Some(now);
+    let mut slot = SupervisedContainerInstance {
+        life: ServiceLifecycle::resume(FINISHED, Some(now), RestartCounts::default()),
+        ..SupervisedContainerInstance::default()
+    };
+    slot.record_exit(InstanceExitCause::Code(0), Outcome::Success, now);
     slot
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use lifecycle::Event;
 use serde_derive::{Deserialize, Serialize};
 use sys::fs::InodeAndBirthTime;
 use sys::time::MonotonicTime;
@@ -11,7 +12,8 @@ use super::claims;
 use super::dependencies::find_unready_dependency;
 use super::desired::{DesiredContainerInstance, DesiredDaemonConfig};
 use super::rollout;
-use super::slot::{ContainerLifecyclePhase, SupervisedContainerInstance};
+use super::slot::SupervisedContainerInstance;
+use crate::migrate::deserialize_instances;
 
 /// The desired state of a processes file entry, according to the configurations read so far.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,6 +35,7 @@ pub struct DaemonInstanceGroup {
     #[serde(rename = "wanted")]
     pub desired: DesiredDaemonConfigStatus,
     /// The state of each instance, keyed by index.
+    #[serde(deserialize_with = "deserialize_instances")]
     pub slots: BTreeMap<u32, SupervisedContainerInstance>,
     /// The last dependencies of a removed entry, which still determine the stop order of its containers.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -64,11 +67,7 @@ impl DaemonInstanceGroup {
         };
         let mut all = Vec::from_iter((0..).zip(entry.all_instances()));
         if entry.keeps_surge {
-            all.sort_by_key(|(index, _)| {
-                self.slots
-                    .get(index)
-                    .is_none_or(SupervisedContainerInstance::is_stopping)
-            });
+            all.sort_by_key(|(index, _)| self.slots.get(index).is_none_or(|slot| slot.life.is_stopping()));
         }
         all.into_iter().take(entry.instances.len()).collect()
     }
@@ -120,7 +119,7 @@ impl DaemonInstanceGroup {
     pub fn probation_end(&self, index: u32, since: MonotonicTime) -> Option<MonotonicTime> {
         let (entry, slot) = (self.entry()?, self.slots.get(&index)?);
         let desired = entry.instance(index).filter(|desired| slot.matches(desired))?;
-        let probation = desired.probation(slot.rapid_exits);
+        let probation = desired.probation(slot.life.counts().rapid_exits);
         (entry.max_unavailable.is_some() && !probation.is_zero()).then(|| since + probation)
     }
 
@@ -141,11 +140,10 @@ impl DaemonInstanceGroup {
             if !same {
                 slot.history.forget_completed_runs();
             }
-            if matches!(slot.state, ContainerLifecyclePhase::Waiting { .. }) && !same {
-                slot.state = ContainerLifecyclePhase::Waiting { until: now };
-                slot.reset_history();
+            if !same && !slot.life.is_alive() {
+                slot.start_over(now);
             } else if let Some(instance) = entry.instance(*index) {
-                slot.skip_backoff(instance);
+                slot.life.handle(Event::Reload, &instance.rules(), now);
             }
         }
         self.desired = DesiredDaemonConfigStatus::Is(entry);
@@ -185,8 +183,7 @@ impl DaemonInstanceGroup {
         }
     }
 
-    /// Appends the start and stop actions that bring the containers of this processes file entry closer to
-    /// their desired state.
+    /// Stops the surplus and outdated containers of this processes file entry, and appends the due starts.
     pub fn reconcile(
         &mut self,
         key: &str,
@@ -205,23 +202,18 @@ impl DaemonInstanceGroup {
             self.retire(
                 |index| index >= plan.target_count || plan.vacant.contains(&index),
                 key,
+                now,
                 actions,
             );
         }
         for index in plan.replace {
-            if self
-                .slots
-                .get_mut(&index)
-                .is_some_and(SupervisedContainerInstance::mark_stopping)
-            {
-                actions.push(ContainerSupervisorAction::Stop(format!("{key}.{index}")));
+            if let Some(slot) = self.slots.get_mut(&index) {
+                slot.stop(now);
             }
         }
         if self.slots.range(..plan.target_count).count() < plan.target_count as usize {
             for index in (0..plan.target_count).filter(|index| !plan.vacant.contains(index)) {
-                self.slots
-                    .entry(index)
-                    .or_insert_with(|| SupervisedContainerInstance::waiting(now));
+                self.slots.entry(index).or_default();
             }
         }
         self.start_due(key, others, now, actions);
@@ -233,10 +225,11 @@ impl DaemonInstanceGroup {
         &mut self,
         should_retire: impl Fn(u32) -> bool,
         key: &str,
+        now: MonotonicTime,
         actions: &mut Vec<ContainerSupervisorAction>,
     ) {
         let needs_cleanup = |(index, slot): &(&u32, &SupervisedContainerInstance)| {
-            should_retire(**index) && slot.json().is_none() && slot.started.is_some()
+            should_retire(**index) && slot.json().is_none() && slot.life.started().is_some()
         };
         let waiting = self.slots.iter().filter(needs_cleanup);
         actions.extend(waiting.map(|(index, _)| ContainerSupervisorAction::Clean {
@@ -246,8 +239,8 @@ impl DaemonInstanceGroup {
         self.slots
             .retain(|index, slot| !should_retire(*index) || slot.json().is_some());
         for (index, slot) in &mut self.slots {
-            if should_retire(*index) && slot.mark_stopping() {
-                actions.push(ContainerSupervisorAction::Stop(format!("{key}.{index}")));
+            if should_retire(*index) {
+                slot.stop(now);
             }
         }
     }
@@ -264,29 +257,24 @@ impl DaemonInstanceGroup {
             return;
         };
         for (index, slot) in &mut self.slots {
-            let due = matches!(slot.state, ContainerLifecyclePhase::Waiting { until } if until <= now);
-            let Some(instance) = entry.instance(*index).filter(|_| due) else {
+            let Some(instance) = entry.instance(*index).filter(|_| slot.is_start_due(now)) else {
                 continue;
             };
             let blocker = find_unready_dependency(others, key, entry)
                 .or_else(|| claims::find_blocker(others, key, instance, Some(slot)));
             let blocker_changed = blocker != slot.blocked_by;
             slot.blocked_by.clone_from(&blocker);
+            slot.life.poll(&instance.rules(), blocker.is_some(), now);
             if let Some(blocker) = blocker {
                 let instance = instance.clone();
                 actions
                     .extend(blocker_changed.then_some(ContainerSupervisorAction::Wait { instance, blocker }));
                 continue;
             }
-            slot.started = Some(now);
-            slot.history.readiness_timed_out = false;
             slot.claims = instance.claims();
             slot.image = instance.image;
             slot.is_job = entry.is_job;
-            slot.state = ContainerLifecyclePhase::Starting {
-                json: instance.json.clone(),
-                stop: false,
-            };
+            slot.json = Some(instance.json.clone());
             actions.push(ContainerSupervisorAction::Start(instance.clone()));
         }
     }

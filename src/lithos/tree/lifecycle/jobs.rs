@@ -6,11 +6,12 @@
 
 use std::collections::BTreeMap;
 
+use lifecycle::Event;
 use sys::time::MonotonicTime;
 
 use super::desired::{DaemonConfigLookupResult, SandboxConfigReadResults, look_up_entry, split_name};
 use super::group::DaemonInstanceGroup;
-use super::slot::{ContainerLifecyclePhase, SupervisedContainerInstance};
+use super::slot::SupervisedContainerInstance;
 use super::{ContainerLifecycleEvent, ContainerSupervisionStateMachine, ContainerSupervisorAction};
 
 impl ContainerSupervisionStateMachine {
@@ -34,7 +35,7 @@ impl ContainerSupervisionStateMachine {
     /// Returns whether the container `name` has been asked to stop and has not exited yet.
     pub fn is_stop_requested(&self, name: &str) -> bool {
         let slot = split_name(name).and_then(|(key, index)| self.slot(key, index));
-        slot.is_some_and(SupervisedContainerInstance::is_stopping)
+        slot.is_some_and(|slot| slot.life.is_stopping())
     }
 
     /// Returns whether the entry `key` is a job that has already started with its current configuration.
@@ -74,13 +75,10 @@ impl ContainerSupervisionStateMachine {
         // Any remaining container belongs to a daemon of the same name or to a job with `instances: 0`.
         let is_idle = group.slots.values().all(|slot| slot.json().is_none());
         if !is_enabled || !is_idle || self.is_job_up_to_date(key, group) {
-            return group.retire(|_| true, key, actions);
+            return group.retire(|_| true, key, now, actions);
         }
-        group.retire(|index| index > 0, key, actions);
-        group
-            .slots
-            .entry(0)
-            .or_insert_with(|| SupervisedContainerInstance::waiting(now));
+        group.retire(|index| index > 0, key, now, actions);
+        group.slots.entry(0).or_default();
         group.start_due(key, &self.groups, now, actions);
         if let Some(json) = group.slots.get(&0).and_then(SupervisedContainerInstance::json) {
             self.started_jobs.insert(key.to_string(), json.to_string());
@@ -92,16 +90,15 @@ impl SupervisedContainerInstance {
     /// Applies `event` to the container of a job. Returns `true` if the container has ceased to exist.
     pub(super) fn apply_job_event(&mut self, event: &ContainerLifecycleEvent, now: MonotonicTime) -> bool {
         match event {
-            ContainerLifecycleEvent::Started(pid)
-                if matches!(self.state, ContainerLifecyclePhase::Starting { .. }) =>
-            {
-                self.mark_running(*pid, false);
+            ContainerLifecycleEvent::Started(pid) if self.json.is_some() && self.pid.is_none() => {
+                self.apply(Event::Started, now);
+                self.pid = Some(*pid);
                 false
             }
             ContainerLifecycleEvent::Exited(_) | ContainerLifecycleEvent::Failed { .. }
                 if self.json().is_some() =>
             {
-                *self = SupervisedContainerInstance::waiting(now);
+                *self = SupervisedContainerInstance::default();
                 true
             }
             _ => false,
@@ -128,7 +125,7 @@ mod tests {
     }
 
     fn running_job() -> ContainerSupervisionStateMachine {
-        let mut lifecycle = ContainerSupervisionStateMachine::new(1);
+        let mut lifecycle = ContainerSupervisionStateMachine::default();
         assert_eq!(
             action_strings(&lifecycle.configure(&job("a"), at(0))),
             ["start app/web.0 a"]
@@ -169,7 +166,7 @@ mod tests {
 
     #[test]
     fn restored_run_survives_an_unreadable_configuration_but_not_a_removal() {
-        let mut lifecycle = ContainerSupervisionStateMachine::new(1);
+        let mut lifecycle = ContainerSupervisionStateMachine::default();
         lifecycle.restore_started_jobs([("app/web".into(), "a".into())].into());
         lifecycle.configure(&ConfigReadResult::Broken("typo".into()), at(0));
         assert_eq!(lifecycle.configure(&job("a"), at(1)), []);
@@ -225,7 +222,7 @@ mod tests {
     #[test]
     fn adopted_job_is_not_started_again() {
         let json = r#"{"instances":1,"image":"a","config":"/c","kind":"Job"}"#;
-        let mut lifecycle = ContainerSupervisionStateMachine::new(1);
+        let mut lifecycle = ContainerSupervisionStateMachine::default();
         assert!(lifecycle.adopt(discovered_container(0, json), at(0)));
         assert_eq!(lifecycle.configure(&job(json), at(1)), []);
         assert_eq!(

@@ -27,7 +27,8 @@ impl ContainerSupervisionStateMachine {
         let group = self.groups.get(key)?;
         let instances = group.configured_instances();
         let is_ready = |(index, desired): (&u32, &&DesiredContainerInstance)| {
-            let is_current = |slot: &SupervisedContainerInstance| slot.matches(desired) && slot.is_serving();
+            let is_current =
+                |slot: &SupervisedContainerInstance| slot.matches(desired) && slot.life.is_serving();
             group.slots.get(index).is_some_and(is_current)
         };
         let name = |(index, desired): (&u32, &&DesiredContainerInstance)| {

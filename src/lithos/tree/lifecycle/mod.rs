@@ -3,37 +3,30 @@
 //! This module does not access clocks, processes or files. The `supervisor` module feeds it events and
 //! executes its actions. The randomized test in `model` does the same in a simulation.
 //!
-//! | state | started | failed | ready | exited | timer | removed | configuration changed | shutdown |
-//! |---|---|---|---|---|---|---|---|---|
-//! | waiting | – | – | – | – | starting | dropped | starting, immediately | dropped |
-//! | starting | running | waiting | – | waiting | – | stop | stop | stop |
-//! | running | – | waiting | ready | waiting | – | stop | stop (in batches) | stop |
-//!
-//! The `stop` action is issued once. A stopped container that is still configured restarts without delay. A
-//! container that is still running `KILL_GRACE_PERIOD` after its kill timeout is killed.
+//! The [`lifecycle`] crate decides the life of each instance. This module adds what only lithos has: it compares the
+//! containers with the configuration, and stops those that are removed or outdated, in batches. A stopped container that
+//! is still configured restarts without delay.
 
 mod adopted;
-mod backoff;
 mod claims;
 pub mod counters;
 mod dependencies;
 mod desired;
 mod exit_history;
-mod failing_checks;
 mod finished;
 mod group;
 mod jobs;
 mod layers;
+mod live;
 #[cfg(test)]
 mod model;
-mod overdue;
 mod preview;
 mod rollout;
 mod slot;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 pub use adopted::DiscoveredContainer;
@@ -47,17 +40,14 @@ pub use desired::{
 };
 pub use finished::FinishedInstances;
 use group::DaemonInstanceGroup;
+use lifecycle::{CheckStatus, Event, LifecycleRules, Outcome, Phase, Readiness, RestartCounts};
 pub use preview::ContainerReloadAction;
 use serde_derive::{Deserialize, Serialize};
-use slot::{ContainerLifecyclePhase, SupervisedContainerInstance};
+use slot::SupervisedContainerInstance;
 use sys::fs::InodeAndBirthTime;
 use sys::time::MonotonicTime;
 
 use crate::knot::message::FailingCheck;
-
-/// The minimum interval between start attempts that fail during setup, regardless of `restart-timeout`.
-/// Without it, such attempts could repeat in a tight loop.
-const MIN_START_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// A change in a container's state, reported to the lifecycle state machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -119,8 +109,7 @@ pub struct RunningContainerRecordFields<'a> {
     pub json: &'a str,
     /// The time of the last start.
     pub started: Option<MonotonicTime>,
-    /// The number of consecutive times that the container exited soon after starting, before its last start.
-    pub rapid_exits: u32,
+    pub counts: RestartCounts,
     /// The persistent directories and IP address that the container uses, if known.
     pub claims: Option<&'a ClaimedDirsAndAddress>,
 }
@@ -157,7 +146,7 @@ pub enum ContainerSupervisorAction {
 
 /// The state machine that decides when to start and stop each container. When `lithos_tree` re-executes
 /// itself, it passes this state to the new program as JSON.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct ContainerSupervisionStateMachine {
     /// The configuration and instances of each processes file entry, keyed by `SANDBOX/PROCESS`.
     groups: BTreeMap<String, DaemonInstanceGroup>,
@@ -168,11 +157,7 @@ pub struct ContainerSupervisionStateMachine {
     /// The instances that finished under an earlier supervisor, until their entries are configured.
     #[serde(skip)]
     finished_earlier: FinishedInstances,
-    /// The stopping containers that have not received their stop request, because a dependent must exit first.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    deferred_stops: BTreeSet<String>,
     stopping: bool,
-    random: u64,
     /// The counters that are published as metrics.
     #[serde(default)]
     #[serde(rename = "figures")]
@@ -180,20 +165,6 @@ pub struct ContainerSupervisionStateMachine {
 }
 
 impl ContainerSupervisionStateMachine {
-    /// Creates a state machine without configuration or containers. `seed` initializes the random jitter of
-    /// restart delays.
-    pub fn new(seed: u64) -> ContainerSupervisionStateMachine {
-        ContainerSupervisionStateMachine {
-            groups: BTreeMap::new(),
-            started_jobs: BTreeMap::new(),
-            finished_earlier: FinishedInstances::new(),
-            deferred_stops: BTreeSet::new(),
-            stopping: false,
-            random: seed,
-            counters: SupervisorCounters::default(),
-        }
-    }
-
     /// Applies a new configuration and returns the resulting actions.
     ///
     /// A valid processes file entry replaces its previous version. An invalid entry keeps its last valid
@@ -207,9 +178,8 @@ impl ContainerSupervisionStateMachine {
             return Vec::new();
         }
         self.update_desired_state(readings, now);
-        let mut actions = self.repeat_stop_requests();
-        actions.extend(self.reconcile_all(now));
-        self.order_stops(actions)
+        self.repeat_stop_requests(now);
+        self.reconcile_all(now)
     }
 
     /// Updates the desired state from `readings` without starting or stopping anything.
@@ -260,19 +230,10 @@ impl ContainerSupervisionStateMachine {
         let Some((key, index)) = split_name(name) else {
             return Vec::new();
         };
-        let started = matches!(event, ContainerLifecycleEvent::Started(_));
         let exited = self.apply_event(key, index, event, now);
-        let mut actions = self.reconcile(key, now);
-        if started
-            && self
-                .slot(key, index)
-                .is_some_and(SupervisedContainerInstance::is_stopping)
-        {
-            // Repeat the stop request now that the container has started. The first request went to the
-            // `lithos_knot` process that was setting up the container, so the container itself may not have
-            // received it.
-            actions.push(ContainerSupervisorAction::Stop(name.to_string()));
-        }
+        let starts = self.reconcile(key, now);
+        let mut actions = self.poll_live_containers(now);
+        actions.extend(starts);
         if exited {
             let slots = self.groups.get(key).map(|group| &group.slots);
             let permanently = slots.is_none_or(|slots| !slots.contains_key(&index));
@@ -282,30 +243,28 @@ impl ContainerSupervisionStateMachine {
             actions.retain(|action| *action != clean);
             actions.insert(0, clean);
         }
-        let actions = self.order_stops(actions);
         self.finish_if_shut_down(actions)
     }
 
     /// Processes expired timers. Returns the actions that start due containers and kill overdue ones, and the
     /// starts and stops that were waiting for another container. The caller must call this after every event.
     pub fn tick(&mut self, now: MonotonicTime) -> Vec<ContainerSupervisorAction> {
-        let mut actions = self.kill_overdue(now);
-        actions.extend(self.restart_unhealthy(now));
         let mut due = Vec::new();
         for (key, group) in &mut self.groups {
             let mut is_due = false;
             for slot in group.slots.values_mut() {
-                is_due |= matches!(slot.state, ContainerLifecyclePhase::Waiting { until } if until <= now);
+                is_due |= slot.is_start_due(now);
                 is_due |= slot.probation_end.take_if(|at| *at <= now).is_some();
             }
             due.extend(is_due.then(|| key.clone()));
         }
-        actions.extend(due.iter().flat_map(|key| self.reconcile(key, now)));
+        let starts = Vec::from_iter(due.iter().flat_map(|key| self.reconcile(key, now)));
         if self.slots().any(|(_, _, slot)| slot.blocked_by.is_some()) {
-            actions.extend(self.break_deadlocks());
+            self.break_deadlocks(now);
         }
-        actions.extend(self.take_deferred_stops());
-        self.order_stops(actions)
+        let mut actions = self.poll_live_containers(now);
+        actions.extend(starts);
+        actions
     }
 
     /// Replaces the daemon containers `names` in the same way as after a configuration change.
@@ -316,24 +275,16 @@ impl ContainerSupervisionStateMachine {
                 slot.request_restart(now);
             }
         }
-        let actions = self.reconcile_all(now);
-        self.order_stops(actions)
+        self.reconcile_all(now)
     }
 
-    /// Begins the shutdown, which stops all containers and cannot be cancelled. A repeated call sends another
-    /// stop request to the remaining containers.
+    /// Begins the shutdown, which stops all containers and cannot be cancelled.
     pub fn terminate(&mut self, now: MonotonicTime) -> Vec<ContainerSupervisorAction> {
         // The shutdown drops the instances that have no container.
         self.finished_earlier = self.finished_instances();
-        let mut actions = if std::mem::replace(&mut self.stopping, true) {
-            self.alive()
-                .map(|(name, _)| ContainerSupervisorAction::Stop(name))
-                .collect()
-        } else {
-            self.repeat_stop_requests()
-        };
-        actions.extend(self.reconcile_all(now));
-        let actions = self.order_stops(actions);
+        self.stopping = true;
+        self.repeat_stop_requests(now);
+        let actions = self.reconcile_all(now);
         self.finish_if_shut_down(actions)
     }
 
@@ -346,47 +297,31 @@ impl ContainerSupervisionStateMachine {
     pub fn is_settled(&self) -> bool {
         self.slots().all(|(_, _, slot)| {
             !matches!(
-                slot.state,
-                ContainerLifecyclePhase::Starting { .. }
-                    | ContainerLifecyclePhase::Running { ready: false, .. }
+                slot.life.phase(),
+                Phase::Starting | Phase::Running(Readiness::Pending(_) | Readiness::TimedOut)
             )
         })
     }
 
     /// Returns the time at which to call `tick`, or `None` if no timer is pending.
     pub fn deadline(&self) -> Option<MonotonicTime> {
-        let timers = |(_, _, slot): (_, _, &SupervisedContainerInstance)| {
-            slot.kill_at
-                .into_iter()
-                .chain(slot.probation_end)
-                .chain(slot.failure.as_ref().and_then(|failure| failure.restart_at))
-        };
-        self.delayed_start_times()
-            .chain(self.slots().flat_map(timers))
-            .min()
+        let timers = self
+            .slots()
+            .flat_map(|(_, _, slot)| [slot.life.deadline(), slot.probation_end]);
+        timers.flatten().min()
     }
 
     /// Returns the number of containers that are waiting for their restart delay to expire.
     pub fn delayed_start_count(&self) -> usize {
-        self.delayed_start_times().count()
-    }
-
-    /// Returns the scheduled times of delayed starts, excluding starts that are blocked by another container.
-    fn delayed_start_times(&self) -> impl Iterator<Item = MonotonicTime> + '_ {
-        self.slots().filter_map(|(_, _, slot)| match slot.state {
-            _ if slot.state == ContainerLifecyclePhase::FINISHED => None,
-            ContainerLifecyclePhase::Waiting { until } if slot.blocked_by.is_none() => Some(until),
-            _ => None,
-        })
+        self.slots()
+            .filter(|(_, _, slot)| matches!(slot.life.phase(), Phase::Backoff(_)))
+            .count()
     }
 
     /// Returns the name of each starting or running container, with its init PID if known.
     pub fn alive(&self) -> impl Iterator<Item = (String, Option<i32>)> + '_ {
-        self.slots().filter_map(|(key, index, slot)| match slot.state {
-            ContainerLifecyclePhase::Waiting { .. } => None,
-            ContainerLifecyclePhase::Starting { .. } => Some((format!("{key}.{index}"), None)),
-            ContainerLifecyclePhase::Running { pid, .. } => Some((format!("{key}.{index}"), Some(pid))),
-        })
+        let alive = self.slots().filter(|(_, _, slot)| slot.life.is_alive());
+        alive.map(|(key, index, slot)| (format!("{key}.{index}"), slot.pid))
     }
 
     /// Returns the state of every instance, with the `SANDBOX/PROCESS` key of its processes file entry and
@@ -446,8 +381,8 @@ impl ContainerSupervisionStateMachine {
         let slot = self.slot(key, index)?;
         Some(RunningContainerRecordFields {
             json: slot.json()?,
-            started: slot.started,
-            rapid_exits: slot.rapid_exits,
+            started: slot.life.started(),
+            counts: slot.life.counts(),
             claims: slot.claims.as_ref(),
         })
     }
@@ -501,94 +436,86 @@ impl ContainerSupervisionStateMachine {
         if slot.is_job {
             return slot.apply_job_event(&event, now);
         }
-        let running = matches!(slot.state, ContainerLifecyclePhase::Running { .. });
-        let starting = matches!(slot.state, ContainerLifecyclePhase::Starting { .. });
-        match event {
-            ContainerLifecycleEvent::Started(pid) if starting => {
-                slot.mark_running(pid, desired.is_some_and(|instance| instance.reports_readiness));
+        let is_running = slot.pid.is_some();
+        let (end, outcome, is_counted) = match event {
+            _ if !slot.life.is_alive() => return false,
+            ContainerLifecycleEvent::Started(pid) if !is_running => {
+                let rules = desired.map_or_else(LifecycleRules::default, |desired| desired.rules());
+                slot.life.handle(Event::Started, &rules, now);
+                slot.pid = Some(pid);
                 self.counters.update(key, |counts| {
                     counts.started += 1;
                     counts.running += 1;
                     counts.last_start = now;
                 });
-                false
+                return false;
             }
+            ContainerLifecycleEvent::Failed { counted } => (
+                ContainerExitDetails::FAILURE,
+                Outcome::SetupFailure,
+                counted || is_running,
+            ),
+            _ if !is_running => return false,
+            ContainerLifecycleEvent::Started(_) => return false,
             ContainerLifecycleEvent::Ready(is_ready) => {
-                slot.set_ready(is_ready, probation_end);
-                slot.history.readiness_timed_out = !is_ready;
-                false
+                let event = if is_ready {
+                    Event::Ready
+                } else {
+                    Event::ReadinessTimeout
+                };
+                slot.apply(event, now);
+                slot.probation_end = probation_end.filter(|_| is_ready);
+                return false;
             }
-            ContainerLifecycleEvent::Check(check) if running => {
-                slot.set_check(check, now);
-                false
+            ContainerLifecycleEvent::Check(check) => {
+                let status = match &check {
+                    None => CheckStatus::Passing,
+                    Some(check) if check.is_unhealthy => CheckStatus::Unhealthy,
+                    Some(_) => CheckStatus::Failing,
+                };
+                slot.apply(Event::Check(status), now);
+                slot.failing_check = check.map(Box::new);
+                return false;
             }
-            ContainerLifecycleEvent::Restarted(end) if running => {
-                let completed = slot.completes_run(&end);
-                slot.record_in_place_restart();
-                slot.record_exit(end.cause, completed, now);
+            ContainerLifecycleEvent::Restarted(end) => {
+                let outcome = slot.outcome(None, &end);
+                slot.apply(Event::RestartedInPlace(outcome), now);
+                slot.record_exit(end.cause, outcome, now);
+                slot.probation_end = None;
+                slot.failing_check = None;
                 self.counters.update(key, |counts| {
                     counts.record_exit(end);
                     counts.started += 1;
                     counts.restarts += 1;
                     counts.last_start = now;
                 });
-                false
+                return false;
             }
-            ContainerLifecycleEvent::Failed { counted } if starting => {
-                let will_restart =
-                    slot.schedule_restart(desired.as_ref(), now, &mut self.random, MIN_START_RETRY_DELAY);
-                if will_restart {
-                    slot.history.record_restart(InstanceExitCause::Setup, now);
-                }
-                if counted {
-                    self.counters.update(key, |counts| {
-                        counts.started += 1;
-                        counts.record_exit(ContainerExitDetails::FAILURE);
-                        counts.restarts += u64::from(will_restart);
-                    });
-                }
-                true
-            }
-            ContainerLifecycleEvent::Exited(_) | ContainerLifecycleEvent::Failed { .. } if running => {
-                let (end, min_delay) = match event {
-                    ContainerLifecycleEvent::Exited(end) => (end, Duration::ZERO),
-                    _ => (ContainerExitDetails::FAILURE, MIN_START_RETRY_DELAY),
-                };
-                let one_shot = desired.as_ref().filter(|desired| desired.stays_exited);
-                let completed = match one_shot {
-                    Some(desired) => slot.completes_only_run(desired, &end),
-                    None => slot.completes_run(&end),
-                };
-                if completed {
-                    // Only failures lengthen the backoff.
-                    slot.rapid_exits = 0;
-                }
-                let will_restart = slot.schedule_restart(desired.as_ref(), now, &mut self.random, min_delay);
-                if will_restart {
-                    slot.record_exit(end.cause, completed, now);
-                }
-                let stays_exited = will_restart && completed && one_shot.is_some();
-                if stays_exited {
-                    slot.state = ContainerLifecyclePhase::FINISHED;
-                }
-                self.counters.update(key, |counts| {
-                    counts.record_exit(end);
-                    counts.restarts += u64::from(will_restart && !stays_exited);
-                    counts.running = counts.running.saturating_sub(1);
-                });
-                true
-            }
-            _ => false,
+            ContainerLifecycleEvent::Exited(end) => (end, slot.outcome(desired.as_ref(), &end), true),
+        };
+        slot.on_exit(desired.as_ref(), outcome, end.cause, now);
+        let will_restart = matches!(slot.life.phase(), Phase::Backoff(_));
+        if is_counted {
+            self.counters.update(key, |counts| {
+                counts.record_exit(end);
+                counts.started += u64::from(!is_running);
+                counts.restarts += u64::from(will_restart);
+                counts.running = counts.running.saturating_sub(is_running.into());
+            });
         }
+        true
     }
 
     fn reconcile_all(&mut self, now: MonotonicTime) -> Vec<ContainerSupervisorAction> {
         let keys: Vec<String> = self.groups.keys().cloned().collect();
-        keys.iter().flat_map(|key| self.reconcile(key, now)).collect()
+        let starts = Vec::from_iter(keys.iter().flat_map(|key| self.reconcile(key, now)));
+        let mut actions = self.poll_live_containers(now);
+        actions.extend(starts);
+        actions
     }
 
-    /// Returns the actions that bring the containers of the processes file entry `key` closer to their
-    /// desired state. Forgets the entry once it has no configuration and no containers.
+    /// Returns the starts and cleanups that bring the processes file entry `key` closer to its desired state, and
+    /// marks the containers that must stop. Forgets the entry once it has no configuration and no containers.
     fn reconcile(&mut self, key: &str, now: MonotonicTime) -> Vec<ContainerSupervisorAction> {
         let Some(mut group) = self.groups.remove(key) else {
             return Vec::new();
@@ -596,7 +523,7 @@ impl ContainerSupervisionStateMachine {
         self.apply_earlier_runs(key, &mut group, now);
         let mut actions = Vec::new();
         match self.stopping {
-            true => group.retire(|_| true, key, &mut actions),
+            true => group.retire(|_| true, key, now, &mut actions),
             false if group.is_job() => self.reconcile_job(key, &mut group, now, &mut actions),
             false => group.reconcile(key, &self.groups, now, &mut actions),
         }

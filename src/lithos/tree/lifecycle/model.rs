@@ -199,7 +199,7 @@ impl ContainerSupervisorSimulation {
     /// Simulates the start of a new `lithos_tree`. It knows only the saved configuration and the running
     /// containers.
     fn start_tree(&mut self) {
-        let mut tree = ContainerSupervisionStateMachine::new(self.random);
+        let mut tree = ContainerSupervisionStateMachine::default();
         tree.restore(self.last_good.clone());
         // A new supervisor waits until containers that are being set up have finished their setup. It
         // therefore never takes over a container whose setup fails.
@@ -216,7 +216,7 @@ impl ContainerSupervisorSimulation {
                 json: knot.json.clone(),
                 image: None,
                 started: Some(knot.started),
-                rapid_exits: 0,
+                counts: RestartCounts::default(),
                 ready: knot.ready_at.is_none().then_some(true),
                 claims: knot.claims.clone(),
             };
@@ -240,10 +240,7 @@ impl ContainerSupervisorSimulation {
             .filter(|knot| knot.stop_requested_at.is_some())
         {
             let (key, index) = split_name(&knot.name).expect("a name");
-            if !tree
-                .slot(key, index)
-                .is_some_and(SupervisedContainerInstance::is_stopping)
-            {
+            if !tree.slot(key, index).is_some_and(|slot| slot.life.is_stopping()) {
                 knot.exits_at.get_or_insert(self.now + ms(1));
             }
         }

@@ -64,7 +64,7 @@ fn vacant_indexes(
         return BTreeSet::new();
     }
     let rank = |index: u32| match slots.get(&index) {
-        Some(slot) if slot.is_stopping() || is_outdated(entry, index, slot) => None,
+        Some(slot) if slot.life.is_stopping() || is_outdated(entry, index, slot) => None,
         Some(slot) if slot.is_available() => Some(0),
         Some(slot) if slot.json().is_some() => Some(1),
         // A crashed instance keeps its index, and with it its restart delay and its exit history.
@@ -89,7 +89,7 @@ fn to_u32_count(n: usize) -> u32 {
 /// stopping.
 fn is_outdated(entry: &DesiredDaemonConfig, index: u32, slot: &SupervisedContainerInstance) -> bool {
     let is_current = entry.instance(index).is_some_and(|desired| slot.matches(desired));
-    !slot.is_stopping() && slot.json().is_some() && !is_current
+    !slot.life.is_stopping() && slot.json().is_some() && !is_current
 }
 
 /// Returns whether a rolling update needs its extra (surge) instances to run. They start when a regular
@@ -145,8 +145,8 @@ fn select_batch(
     {
         // An overloaded instance fails its check, but is better than none while its replacement starts.
         let is_last_resort =
-            slot.is_unhealthy() && available_count == 0 && min_available > 0 && has_spare_index;
-        if !slot.is_serving() && !is_last_resort || available_count > min_available {
+            slot.life.is_unhealthy() && available_count == 0 && min_available > 0 && has_spare_index;
+        if !slot.life.is_serving() && !is_last_resort || available_count > min_available {
             available_count -= usize::from(slot.is_available());
             chosen.push(index);
         }
@@ -221,7 +221,11 @@ mod tests {
                 let (mut actions, mut starts) = (lifecycle.configure(&config, now), 0);
                 while let Some(action) = actions.pop() {
                     assert!(
-                        lifecycle.slots().filter(|(.., slot)| slot.is_serving()).count() >= count as usize
+                        lifecycle
+                            .slots()
+                            .filter(|(.., slot)| slot.life.is_serving())
+                            .count()
+                            >= count as usize
                     );
                     let (name, event) = match action {
                         ContainerSupervisorAction::Start(instance) => {

@@ -1,6 +1,6 @@
 //! Unit tests for individual rules of the lifecycle state machine.
 
-use super::overdue::KILL_GRACE_PERIOD;
+use super::live::KILL_GRACE_PERIOD;
 use super::*;
 
 const NORMAL: ContainerExitDetails = ContainerExitDetails {
@@ -59,7 +59,7 @@ pub(super) fn discovered_container(index: u32, json: &str) -> DiscoveredContaine
         json: json.into(),
         image: None,
         started: None,
-        rapid_exits: 0,
+        counts: RestartCounts::default(),
         ready: Some(true),
         claims: None,
     }
@@ -86,7 +86,7 @@ pub(super) fn action_strings(actions: &[ContainerSupervisorAction]) -> Vec<Strin
 
 /// Builds a state machine in which all instances of `desired` are running and ready, with PIDs starting at 1.
 pub(super) fn running_lifecycle(desired: DesiredDaemonConfig) -> ContainerSupervisionStateMachine {
-    let mut lifecycle = ContainerSupervisionStateMachine::new(1);
+    let mut lifecycle = ContainerSupervisionStateMachine::default();
     let names: Vec<String> = desired.instances.iter().map(|i| i.name.clone()).collect();
     lifecycle.configure(&config_with(Some(ConfigReadResult::Good(desired))), at(0));
     for (name, pid) in names.iter().zip(1..) {
@@ -132,7 +132,7 @@ fn replaces_container_when_image_name_resolves_to_new_image() {
         entry.instances[0].image = Some((inode, 0));
         config_with(Some(ConfigReadResult::Good(entry)))
     };
-    let mut lifecycle = ContainerSupervisionStateMachine::new(1);
+    let mut lifecycle = ContainerSupervisionStateMachine::default();
     lifecycle.configure(&config_with_image(1), at(0));
     lifecycle.record_image("app/web.0", Some((1, 0)));
     lifecycle.handle("app/web.0", ContainerLifecycleEvent::Started(5), at(0));
@@ -163,22 +163,11 @@ fn replaces_container_when_image_name_resolves_to_new_image() {
     lifecycle.record_image("app/web.0", Some((3, 0)));
     assert_eq!(lifecycle.preview()["app/web.0"], ContainerReloadAction::Replace);
     // The image of a container that was adopted without a record is unknown.
-    let mut lifecycle = ContainerSupervisionStateMachine::new(1);
+    let mut lifecycle = ContainerSupervisionStateMachine::default();
     lifecycle.adopt(discovered_container(0, "a"), at(0));
     assert_eq!(
         action_strings(&lifecycle.configure(&config_with_image(1), at(1))),
         [""; 0]
-    );
-}
-
-#[test]
-fn long_running_container_restarts_immediately() {
-    let mut lifecycle = running_lifecycle(entry("a", 1));
-    let actions = lifecycle.handle("app/web.0", ContainerLifecycleEvent::Exited(NORMAL), at(5000));
-    assert_eq!(action_strings(&actions), ["clean app/web.0", "start app/web.0 a"]);
-    assert_eq!(
-        (lifecycle.counters.total.deaths, lifecycle.counters.total.failures),
-        (1, 0)
     );
 }
 
@@ -232,7 +221,7 @@ fn invalid_config_keeps_last_good_and_only_removal_stops_containers() {
 
 #[test]
 fn adopted_container_without_valid_config_keeps_running() {
-    let mut lifecycle = ContainerSupervisionStateMachine::new(1);
+    let mut lifecycle = ContainerSupervisionStateMachine::default();
     assert!(lifecycle.adopt(discovered_container(0, "a"), at(100)));
     assert!(
         !lifecycle.adopt(discovered_container(0, "b"), at(100)),
@@ -264,7 +253,7 @@ fn rollout_continues_once_adopted_container_is_ready() {
         (None, vec![]),
         (Some(false), vec![]),
     ] {
-        let mut lifecycle = ContainerSupervisionStateMachine::new(1);
+        let mut lifecycle = ContainerSupervisionStateMachine::default();
         let new = DiscoveredContainer {
             ready,
             ..discovered_container(0, "b")
@@ -389,7 +378,7 @@ fn a_finished_instance_starts_again_only_after_a_change() {
     let mut lifecycle = running_lifecycle(once("a"));
     lifecycle.handle("app/web.0", ContainerLifecycleEvent::Exited(success), at(1));
     for (json, expected) in [("a", &[][..]), ("b", &["start app/web.0 b"])] {
-        let mut rebooted = ContainerSupervisionStateMachine::new(1);
+        let mut rebooted = ContainerSupervisionStateMachine::default();
         let mut shut_down = lifecycle.clone();
         shut_down.terminate(at(2));
         rebooted.restore_finished_instances(shut_down.finished_instances());
@@ -410,6 +399,39 @@ fn a_finished_instance_starts_again_only_after_a_change() {
     lifecycle.handle("app/web.0", ContainerLifecycleEvent::Started(7), at(99_000));
     lifecycle.handle("app/web.0", ContainerLifecycleEvent::Exited(FAILURE), at(99_100));
     assert_eq!(lifecycle.deadline(), Some(at(101_000)));
+}
+
+#[test]
+fn an_instance_at_its_restart_limit_stays_failed_until_it_is_restarted() {
+    let mut limited = entry("a", 1);
+    limited.instances[0].max_restarts = Some(2);
+    let mut lifecycle = running_lifecycle(limited.clone());
+    let crash = ContainerLifecycleEvent::Exited(ContainerExitDetails {
+        cause: InstanceExitCause::Code(1),
+        ..FAILURE
+    });
+    for (now, actions) in [(5000, 2), (10_000, 2), (15_000, 1)] {
+        assert_eq!(
+            lifecycle.handle("app/web.0", crash.clone(), at(now)).len(),
+            actions
+        );
+        lifecycle.handle("app/web.0", ContainerLifecycleEvent::Started(7), at(now));
+    }
+    let mut lifecycle: ContainerSupervisionStateMachine =
+        serde_json::from_str(&serde_json::to_string(&lifecycle).unwrap()).unwrap();
+    let same = config_with(Some(ConfigReadResult::Good(limited)));
+    assert_eq!(lifecycle.configure(&same, at(99_000)), []);
+    assert_eq!(
+        lifecycle
+            .crash_loop_status("app/web.0", at(99_000))
+            .unwrap()
+            .to_string(),
+        "failed, exit code 1, 2 restarts, every 5 s"
+    );
+    assert_eq!(
+        action_strings(&lifecycle.restart(&["app/web.0".into()], at(99_000))),
+        ["start app/web.0 a"]
+    );
 }
 
 #[test]
@@ -497,16 +519,11 @@ fn shutdown_cannot_be_cancelled() {
             .configure(&config_with(Some(ConfigReadResult::Good(entry("b", 3)))), at(6))
             .is_empty()
     );
-    assert_eq!(
-        action_strings(&lifecycle.terminate(at(7))),
-        ["stop app/web.0", "stop app/web.1"],
-        "forwarded again"
-    );
     lifecycle.handle("app/web.0", ContainerLifecycleEvent::Exited(NORMAL), at(8));
     let actions = lifecycle.handle("app/web.1", ContainerLifecycleEvent::Exited(NORMAL), at(9));
     assert_eq!(action_strings(&actions), ["clean app/web.1 for good", "finish"]);
     assert_eq!(
-        action_strings(&ContainerSupervisionStateMachine::new(1).terminate(at(0))),
+        action_strings(&ContainerSupervisionStateMachine::default().terminate(at(0))),
         ["finish"],
         "nothing runs"
     );
@@ -544,13 +561,8 @@ fn kills_container_once_after_kill_timeout_and_grace_period() {
     assert_eq!(lifecycle.deadline(), None, "nobody wants it to end");
     lifecycle.configure(&config_with(Some(ConfigReadResult::Good(entry("a", 1)))), at(5));
     lifecycle.record_stop_request("app/web.1", ms(1000), at(5));
-    lifecycle.record_stop_request("app/web.1", ms(1000), at(900));
     let kill_at = at(1005) + KILL_GRACE_PERIOD;
-    assert_eq!(
-        lifecycle.deadline(),
-        Some(kill_at),
-        "said again, it gives no more time"
-    );
+    assert_eq!(lifecycle.deadline(), Some(kill_at));
     assert_eq!(lifecycle.delayed_start_count(), 0);
     let text = serde_json::to_string(&lifecycle).unwrap();
     let mut lifecycle: ContainerSupervisionStateMachine = serde_json::from_str(&text).unwrap();
@@ -574,30 +586,51 @@ fn kills_container_once_after_kill_timeout_and_grace_period() {
 }
 
 #[test]
-fn repeats_stop_request_that_has_no_deadline() {
-    let mut lifecycle = running_lifecycle(entry("a", 2));
-    lifecycle.configure(&config_with(Some(ConfigReadResult::Good(entry("b", 2)))), at(5));
-    lifecycle.record_stop_request("app/web.0", ms(1000), at(5));
-    lifecycle.record_stop_request("app/web.1", ms(1000), at(5));
-    let mut state = serde_json::to_value(&lifecycle).unwrap();
-    let slots = state["groups"]["app/web"]["slots"].as_object_mut().unwrap();
-    slots["0"].as_object_mut().unwrap().remove("kill_at").unwrap();
-    let mut lifecycle: ContainerSupervisionStateMachine = serde_json::from_value(state).unwrap();
+fn the_state_of_an_earlier_release_is_continued() {
+    let desired = entry("a", 7);
+    let mut state = serde_json::to_value(running_lifecycle(desired.clone())).unwrap();
+    let running = |ready: bool, stop: bool| serde_json::json!({"running": {"pid": 9, "json": "a", "ready": ready, "stop": stop}});
+    state["groups"]["app/web"]["slots"] = serde_json::json!({
+        "0": {"state": running(true, false), "started": 1, "ends": 0, "kill_at": null},
+        "1": {"state": running(false, false), "past": {"late": true}},
+        "2": {"state": running(true, false), "failure": {
+            "check": {"is_unhealthy": true, "reason": "timed out"}, "restart_at": null, "were_restarts_paused": true}},
+        "3": {"state": running(true, true), "kill_at": 7000},
+        "4": {"state": running(true, true)},
+        "5": {"state": {"starting": {"json": "a", "stop": false}}},
+        "6": {"state": {"waiting": {"until": 3000}}, "started": 1000, "ends": 1, "past": {"restarts": 1}},
+    });
+    let mut lifecycle: ContainerSupervisionStateMachine = serde_json::from_str(&state.to_string()).unwrap();
+    let phases = lifecycle
+        .instance_statuses()
+        .map(|(_, _, (status, _))| status.phase.to_string());
     assert_eq!(
-        action_strings(&lifecycle.clone().terminate(at(6))),
-        ["stop app/web.0"]
+        Vec::from_iter(phases),
+        [
+            "ready",
+            "not ready",
+            "unhealthy",
+            "stopping",
+            "stopping",
+            "starting",
+            "restarting"
+        ]
     );
-    let same = config_with(Some(ConfigReadResult::Good(entry("b", 2))));
+    assert_eq!(lifecycle.failing_checks()["app/web.2"], "health check: timed out");
+    assert_eq!(lifecycle.alive().filter(|(_, pid)| *pid == Some(9)).count(), 5);
+    let same = config_with(Some(ConfigReadResult::Good(desired)));
     assert_eq!(
-        action_strings(&lifecycle.configure(&same, at(6))),
-        ["stop app/web.0"]
+        action_strings(&lifecycle.configure(&same, at(2000))),
+        ["stop app/web.4"]
     );
+    assert_eq!(action_strings(&lifecycle.tick(at(3000))), ["start app/web.6 a"]);
+    assert_eq!(action_strings(&lifecycle.tick(at(7000))), ["kill app/web.3"]);
 }
 
 #[test]
 fn failed_start_is_delayed_and_socket_failure_is_not_counted() {
     for (counted, failures) in [(true, 1), (false, 0)] {
-        let mut lifecycle = ContainerSupervisionStateMachine::new(1);
+        let mut lifecycle = ContainerSupervisionStateMachine::default();
         lifecycle.configure(&config_with(Some(ConfigReadResult::Good(entry("a", 1)))), at(0));
         lifecycle.handle("app/web.0", ContainerLifecycleEvent::Failed { counted }, at(3));
         assert_eq!(lifecycle.counters.total.failures, failures);
@@ -607,7 +640,7 @@ fn failed_start_is_delayed_and_socket_failure_is_not_counted() {
 
 #[test]
 fn repeats_stop_request_received_during_setup() {
-    let mut lifecycle = ContainerSupervisionStateMachine::new(1);
+    let mut lifecycle = ContainerSupervisionStateMachine::default();
     lifecycle.configure(&config_with(Some(ConfigReadResult::Good(entry("a", 1)))), at(0));
     assert_eq!(
         action_strings(&lifecycle.configure(&config_with(None), at(1))),
@@ -666,7 +699,7 @@ fn removed_and_exited_instances_release_their_sockets() {
 
 #[test]
 fn preview_lists_reload_actions() {
-    let mut lifecycle = ContainerSupervisionStateMachine::new(1);
+    let mut lifecycle = ContainerSupervisionStateMachine::default();
     for (index, json) in [(0, "a"), (1, "b"), (7, "a")] {
         assert!(lifecycle.adopt(discovered_container(index, json), at(1)));
     }
@@ -689,7 +722,7 @@ fn failed_starts_are_delayed_even_without_restart_timeout() {
     let mut eager = entry("a", 1);
     eager.instances[0].restart_timeout = Duration::ZERO;
     for counted in [true, false] {
-        let mut lifecycle = ContainerSupervisionStateMachine::new(1);
+        let mut lifecycle = ContainerSupervisionStateMachine::default();
         lifecycle.configure(&config_with(Some(ConfigReadResult::Good(eager.clone()))), at(0));
         let actions = lifecycle.handle("app/web.0", ContainerLifecycleEvent::Failed { counted }, at(0));
         assert_eq!(action_strings(&actions), ["clean app/web.0"]);
@@ -753,7 +786,7 @@ fn reload_retries_a_failing_container_without_its_backoff() {
 
 #[test]
 fn an_unchanged_container_joins_a_new_release_and_an_outdated_one_keeps_its_release() {
-    let mut lifecycle = ContainerSupervisionStateMachine::new(1);
+    let mut lifecycle = ContainerSupervisionStateMachine::default();
     lifecycle.configure(&config_with(Some(ConfigReadResult::Good(entry("a", 1)))), at(0));
     lifecycle.handle("app/web.0", ContainerLifecycleEvent::Started(5), at(0));
     for (json, release, actions, expected) in [

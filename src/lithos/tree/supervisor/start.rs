@@ -130,9 +130,7 @@ pub fn start(options: &TreeOptions) -> Result<NodeContainerSupervisor, FatalStar
     let records = ContainerRecordStore::new(&loaded.master.runtime_dir);
     raise_descriptor_limit();
     let mut supervisor = NodeContainerSupervisor {
-        lifecycle: ContainerSupervisionStateMachine::new(
-            u64::from(std::process::id()) ^ MonotonicTime::now().as_millis(),
-        ),
+        lifecycle: ContainerSupervisionStateMachine::default(),
         containers: ContainerManager::new(launcher, records, cleaner),
         config_loader: BackgroundConfigLoader::default(),
         boot_delay_end: None,

@@ -144,7 +144,7 @@ fn container_from_record(record: &ContainerRecord) -> DiscoveredContainer {
         json: record.instance.clone(),
         image: record.origin.and_then(|origin| origin.image),
         started: Some(record.started_at),
-        rapid_exits: record.throttle.rapid_exits,
+        counts: record.counts,
         ready: None,
         claims: record.claims.clone(),
     }
@@ -195,7 +195,7 @@ fn add_unrecorded(result: &mut RunningContainerSearchResult, processes: Vec<Lith
             json: proc::env_var(process.pid, INSTANCE).unwrap_or(process.json),
             image: None,
             started: None,
-            rapid_exits: 0,
+            counts: Default::default(),
             ready: None,
             claims: None,
         };
@@ -324,7 +324,7 @@ pub fn command_pid(name: &str) -> Option<i32> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tree::containers::records::SavedRestartBackoff;
+    use lifecycle::RestartCounts;
 
     fn record(pid: i32, start_time: u64) -> ContainerRecord {
         ContainerRecord {
@@ -336,7 +336,10 @@ mod tests {
             boot_id: proc::boot_id(),
             cgroup: String::new(),
             started_at: sys::time::MonotonicTime::from_millis(3),
-            throttle: SavedRestartBackoff { rapid_exits: 4 },
+            counts: RestartCounts {
+                rapid_exits: 4,
+                ..RestartCounts::default()
+            },
             origin: None,
             claims: None,
         }
@@ -413,7 +416,7 @@ mod tests {
         assert_eq!(found.adopted.len(), 1);
         assert_eq!(
             (
-                found.adopted[0].container.rapid_exits,
+                found.adopted[0].container.counts.rapid_exits,
                 found.adopted[0].container.started
             ),
             (4, Some(sys::time::MonotonicTime::from_millis(3)))

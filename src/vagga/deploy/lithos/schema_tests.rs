@@ -99,7 +99,7 @@ const SAMPLES: &[(&str, ConfigKeyExportEffect, &str, &str)] = &[
     ("!Command.no_new_privileges", DevelopmentOnly, "#child", "no-new-privileges: true"),
     ("!Command.ulimits", Reported, "#child", "ulimits: { core: { soft: 0, hard: 0 } }"),
     ("!Command.umask", Translated, "#child", "umask: 0o027"),
-    ("!Command.max_restarts", Reported, "#child", "max-restarts: 1"),
+    ("!Command.max_restarts", Translated, "#child", "max-restarts: 1"),
     ("!Command.unset_environ", Reported, "#child", "unset-environ: [A]"),
     ("!Command.tty", Reported, "#child", "tty: true"),
     ("!Command.stdin_open", Reported, "#child", "stdin-open: true"),

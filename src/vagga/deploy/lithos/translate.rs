@@ -94,6 +94,7 @@ pub fn container_file(
                 umask,
                 no_new_privileges: _,
             },
+        max_restarts,
         tty,
         stdin_open,
         network,
@@ -121,8 +122,7 @@ pub fn container_file(
         dependencies: _,
         job: _,
         restart: _,
-        // `warnings` and the planner report these fields as differences.
-        max_restarts: _,
+        // `warnings` and the planner report this field as a difference.
         unset_environ: _,
         // These fields concern only vagga's command line.
         accepts_arguments: _,
@@ -169,6 +169,7 @@ pub fn container_file(
             .filter(|_| privileges.limits_production_capabilities()),
         sysctls: sysctls.clone(),
         umask: *umask,
+        max_restarts: max_restarts.filter(|_| is_daemon),
         tcp_ports: passed_socket(common.pass_tcp_socket.as_deref(), note)
             .into_iter()
             .collect(),

@@ -62,10 +62,8 @@ pub fn ignored_settings(process: &ResolvedProcess, container: &VaggaContainerCon
             "isolate-network is ignored: the process uses the network of the host or of its sandbox",
         ),
         (
-            !info.privileges.ulimits.is_empty()
-                || info.max_restarts.is_some()
-                || !info.unset_environ.is_empty(),
-            "ulimits, max-restarts and unset-environ are ignored: they apply only in development",
+            !info.privileges.ulimits.is_empty() || !info.unset_environ.is_empty(),
+            "ulimits and unset-environ are ignored: they apply only in development",
         ),
         (
             info.network.is_some(),

@@ -20,7 +20,6 @@ fn adapt_spec(project: &VaggaProject, process: &mut PlannedReleaseProcess) -> Ve
         write_mode,
         pid1mode,
         privileges,
-        max_restarts,
         unset_environ,
         production,
         // Other modules of the planner decide about these fields. The table in `plan` names them.
@@ -39,6 +38,7 @@ fn adapt_spec(project: &VaggaProject, process: &mut PlannedReleaseProcess) -> Ve
         supplementary_gids: _,
         external_user_id: _,
         stop: _,
+        max_restarts: _,
         tty: _,
         stdin_open: _,
         // These fields concern only vagga's command line.
@@ -54,12 +54,11 @@ fn adapt_spec(project: &VaggaProject, process: &mut PlannedReleaseProcess) -> Ve
         volumes.extend(own);
     }
     let mut keys = Vec::new();
-    // A Compose service keeps its `ulimits`, and `values` unsets its variables. It restarts without a limit.
+    // A Compose service keeps its `ulimits`, and `values` unsets its variables.
     if process.compose.is_none() {
         let uses = [
             ("pid1mode", *pid1mode == Pid1Mode::wait_all_children),
             ("ulimits", !std::mem::take(&mut privileges.ulimits).is_empty()),
-            ("max-restarts", max_restarts.is_some()),
             ("unset-environ", !unset_environ.is_empty()),
         ];
         keys.extend(

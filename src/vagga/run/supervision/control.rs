@@ -10,12 +10,13 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::time::{Duration, Instant};
 
+use lifecycle::StopReason;
 use serde_derive::{Deserialize, Serialize};
 use sys::fd_passing::FdPassingSocket;
 use sys::time::UnixTime;
 
 pub use super::group::ServiceState;
-use super::group::{ServiceControlRequest, ServiceGroupStateMachine, ServiceStartProgress};
+use super::group::{ServiceGroupStateMachine, ServiceStartProgress};
 use super::log::{ServiceGroupLog, ServiceLogLine, ServiceLogQuery};
 
 /// Maximum time to wait for a client that does not read its response.
@@ -130,7 +131,7 @@ pub enum ControlRequestAction {
     /// Send this response.
     Respond(ServiceGroupControlResponse),
     /// Stop or restart the service with this index.
-    ControlService(usize, ServiceControlRequest),
+    ControlService(usize, StopReason),
     /// Start the services with these indices.
     StartServices {
         services: Vec<usize>,
@@ -240,12 +241,8 @@ impl PendingControlRequest {
                     "only services can be restarted; stop this command with `vagga stop` and run it again";
                 ControlRequestAction::Respond(error_response(text.into()))
             }
-            Some(ServiceGroupControlRequest::Stop(name)) => {
-                control_service(name, ServiceControlRequest::Stop)
-            }
-            Some(ServiceGroupControlRequest::Restart(name)) => {
-                control_service(name, ServiceControlRequest::Restart)
-            }
+            Some(ServiceGroupControlRequest::Stop(name)) => control_service(name, StopReason::Stop),
+            Some(ServiceGroupControlRequest::Restart(name)) => control_service(name, StopReason::Restart),
             Some(ServiceGroupControlRequest::Start {
                 services,
                 until_ready,
@@ -342,9 +339,9 @@ fn status_response(group: &ServiceGroupStateMachine) -> ServiceGroupControlRespo
             is_active: !group.has_exited(index),
             since: status.since.map(to_wall_clock),
             restarts: status.restarts,
-            is_unselected: !group.is_selected(index),
-            exit_code: group.service_exit_code(index),
-            check_failure: group.check_failure(index).map(String::from),
+            is_unselected: status.is_unselected,
+            exit_code: status.exit_code,
+            check_failure: status.check_failure.map(String::from),
             moved_ports: BTreeMap::new(),
         });
     ServiceGroupControlResponse {

@@ -399,13 +399,9 @@ impl RunningCommandEventLoop {
                         no_recreate,
                         run_once,
                     } => {
-                        for &child in &services {
-                            let runs_once = run_once.iter().any(|name| name == group.name(child));
-                            group.set_runs_once(child, runs_once);
-                        }
-                        group.skip_dependencies(&services, no_deps);
                         let is_outdated = |child| !no_recreate && (processes.is_outdated)(child);
-                        let actions = group.start_services(&services, &is_outdated, Instant::now());
+                        let actions =
+                            group.start_services(&services, no_deps, &run_once, &is_outdated, Instant::now());
                         self.execute(group, processes, actions);
                     }
                     ControlRequestAction::KillServices { services, signal } => {
@@ -677,9 +673,6 @@ impl RunningCommandEventLoop {
         processes: &mut ServiceProcessTable<'_>,
         index: usize,
     ) {
-        if !group.may_start(index) {
-            return;
-        }
         if let Some(output) = self.output.borrow_mut().as_mut() {
             let streams = output.open(index);
             *self.streams.borrow_mut() = streams

@@ -10,29 +10,29 @@
 //! | `CONT` | resumes the children and returns the terminal to its previous owner | same |
 //! | child suspended by `TTIN` or `TTOU` | the child gets the terminal if vagga is in the foreground; otherwise vagga is suspended | same, but the child waits while another service owns the terminal |
 //! | child suspended by another signal | vagga takes the terminal and is suspended | if the child owned the terminal: same, and the other services are suspended too |
-//! | any other child event | the child's exit code becomes vagga's exit code | see the `lifecycle` module |
+//! | any other child event | the child's exit code becomes vagga's exit code | see the `services` module |
 //!
 //! Signal handling inside a container is implemented in [`super::pid1`].
 
-mod keep_running;
-mod lifecycle;
+mod dependencies;
 mod member;
 mod request;
+mod services;
 mod shutdown;
 mod status;
 
 use std::time::{Duration, Instant};
 
+use lifecycle::{StopReason, Stopwatch};
 use sys::process::ChildWaitStatus;
+use sys::time::MonotonicTime;
 
 pub use vagga_base::sandbox::DEFAULT_GRACE_PERIOD;
 use vagga_project::config::command::ServiceGroupStopMode;
 
-pub use keep_running::ServiceStartProgress;
 use member::ServiceGroupMember;
 pub use member::ServiceSupervisionRules;
-pub use request::ServiceControlRequest;
-use shutdown::ShutdownEscalationTimer;
+pub use request::ServiceStartProgress;
 pub use status::{ServiceState, ServiceStatusSnapshot};
 
 /// Selects whether vagga supervises a single command or a service group.
@@ -75,7 +75,7 @@ pub enum ServiceGroupEvent {
     /// Another program is listening on the port of a service's readiness check.
     PortInUse(usize),
     /// `vagga stop` or `vagga restart` requested that a service be stopped or restarted.
-    Requested(usize, ServiceControlRequest),
+    Requested(usize, StopReason),
     /// vagga has to exit because of this signal. The event is also sent with SIGTERM when no command needs
     /// the service group any more.
     Terminate(i32),
@@ -87,7 +87,7 @@ pub enum ServiceGroupEvent {
 /// performed in order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ServiceGroupAction {
-    /// Start a service if `may_start` still allows it, and report the result as an event.
+    /// Start a service, and report the result as an event.
     Start(usize),
     /// Send a signal to a service. The first SIGKILL targets only the service's command. A second SIGKILL
     /// targets every process in its container.
@@ -127,13 +127,14 @@ pub struct ServiceGroupStateMachine {
     /// Index of the service that owned the terminal when vagga was suspended.
     previous_terminal_owner: Option<usize>,
     exit_code: Option<u8>,
-    shutdown_timer: Option<ShutdownEscalationTimer>,
-    /// The time at which vagga was suspended. Time spent suspended does not count towards timeouts.
-    suspended_at: Option<Instant>,
+    /// The time during which vagga is suspended does not count towards timeouts.
+    clock: Stopwatch,
+    /// The reading of `clock` for the current event.
+    now: MonotonicTime,
     /// Whether the group stays available for `logs` and `restart` after all of its services have exited.
     is_detached: bool,
-    /// The start time of a `keep-running` group's shutdown.
-    stopping_since: Option<Instant>,
+    /// The start time of the shutdown.
+    stopping_since: MonotonicTime,
     /// The value of a client's `--timeout`, which replaces all stop timeouts.
     pub requested_stop_timeout: Option<Duration>,
 }
@@ -147,10 +148,10 @@ impl ServiceGroupStateMachine {
             terminal_owner: None,
             previous_terminal_owner: None,
             exit_code: None,
-            shutdown_timer: None,
-            suspended_at: None,
+            clock: Stopwatch::default(),
+            now: MonotonicTime::ZERO,
             is_detached: false,
-            stopping_since: None,
+            stopping_since: MonotonicTime::ZERO,
             requested_stop_timeout: None,
         }
     }
@@ -173,13 +174,14 @@ impl ServiceGroupStateMachine {
         now: Instant,
         foreground: bool,
     ) -> Vec<ServiceGroupAction> {
-        match event {
-            ServiceGroupEvent::Begin => self.start_unblocked(true),
+        self.now = self.clock.read(now);
+        let mut actions = match event {
+            ServiceGroupEvent::Begin => self.report_waiting_services(),
             ServiceGroupEvent::Signal(signal @ (libc::SIGINT | libc::SIGQUIT | libc::SIGTERM))
             | ServiceGroupEvent::Terminate(signal)
                 if self.keeps_running() =>
             {
-                self.stop_in_order(signal, now)
+                self.stop_in_order(signal)
             }
             ServiceGroupEvent::Signal(signal) => self.on_signal(signal, now, foreground),
             ServiceGroupEvent::Stopped(child, signal) => {
@@ -187,33 +189,32 @@ impl ServiceGroupStateMachine {
             }
             ServiceGroupEvent::Started(child, pid) => self.on_started(child, pid, now),
             ServiceGroupEvent::Executed(child) => self.on_executed(child),
-            ServiceGroupEvent::Unhealthy(child) => self.on_failed_healthcheck(child, now),
-            ServiceGroupEvent::Ready(child) => self.on_ready(child, now),
-            ServiceGroupEvent::PortInUse(child) => self.on_port_in_use(child),
-            ServiceGroupEvent::Requested(child, request) => self.on_request(child, request, now),
-            ServiceGroupEvent::Exited(child, status) => self.on_exited(child, status, now),
-            ServiceGroupEvent::StartFailed(child) => self.on_start_failed(child, now),
-            ServiceGroupEvent::Terminate(signal) => self.on_terminate(signal, now),
-            ServiceGroupEvent::Deadline => self.on_deadline(now),
-        }
+            ServiceGroupEvent::Unhealthy(child) => self.on_unhealthy(child),
+            ServiceGroupEvent::Ready(child) => Vec::from_iter(self.on_ready(child, now)),
+            ServiceGroupEvent::PortInUse(child) => Vec::from_iter(self.on_port_in_use(child)),
+            ServiceGroupEvent::Requested(child, reason) => Vec::from_iter(self.on_request(child, reason)),
+            ServiceGroupEvent::Exited(child, status) => self.on_exited(child, status),
+            ServiceGroupEvent::StartFailed(child) => self.on_start_failed(child),
+            ServiceGroupEvent::Terminate(signal) => self.on_terminate(signal),
+            ServiceGroupEvent::Deadline => Vec::new(),
+        };
+        actions.extend(self.advance());
+        actions
+    }
+
+    fn has_mode(&self, expected: ServiceGroupStopMode) -> bool {
+        matches!(self.policy, LauncherSupervisionMode::Supervise { mode, .. } if mode == expected)
+    }
+
+    fn keeps_running(&self) -> bool {
+        self.has_mode(ServiceGroupStopMode::keep_running)
     }
 
     fn on_signal(&mut self, on_signal: i32, now: Instant, foreground: bool) -> Vec<ServiceGroupAction> {
         match on_signal {
-            libc::SIGINT | libc::SIGQUIT | libc::SIGTERM => {
-                let mut actions = Vec::new();
-                if let LauncherSupervisionMode::Supervise { .. } = self.policy {
-                    let name = signal_name(on_signal);
-                    actions.push(ServiceGroupAction::PrintStderr(format!(
-                        "vagga: received {name}, waiting for processes to stop"
-                    )));
-                    self.begin_shutdown(128 + on_signal as u8, on_signal, now);
-                }
-                actions.extend(self.signal_all(on_signal));
-                actions
-            }
+            libc::SIGINT | libc::SIGQUIT | libc::SIGTERM => self.forward_stop_signal(on_signal),
             libc::SIGTSTP | libc::SIGTTIN | libc::SIGTTOU => {
-                self.suspended_at = Some(now);
+                self.clock.pause(now);
                 let mut actions = self.signal_all(libc::SIGTSTP);
                 actions.extend(self.release_terminal());
                 actions.push(ServiceGroupAction::SuspendSelf(on_signal, false));
@@ -224,32 +225,8 @@ impl ServiceGroupStateMachine {
         }
     }
 
-    /// Starts the shutdown because vagga has to exit. If the cause is SIGHUP, the service that owns the
-    /// terminal receives SIGHUP, as it would from the kernel. SIGTERM would not be enough, because
-    /// interactive shells ignore it.
-    fn on_terminate(&mut self, signal: i32, now: Instant) -> Vec<ServiceGroupAction> {
-        let hangup_target = self.terminal_owner.filter(|_| signal == libc::SIGHUP);
-        let initial_signal = hangup_target.map_or(libc::SIGTERM, |_| signal);
-        self.begin_shutdown(128 + signal as u8, initial_signal, now);
-        let signal_for = |index| {
-            if hangup_target == Some(index) {
-                signal
-            } else {
-                libc::SIGTERM
-            }
-        };
-        let all = self
-            .running_indices()
-            .map(|index| ServiceGroupAction::Signal(index, signal_for(index)));
-        all.collect()
-    }
-
     fn resume(&mut self, now: Instant, foreground: bool) -> Vec<ServiceGroupAction> {
-        if let Some(at) = self.suspended_at.take() {
-            let suspended_for = now.saturating_duration_since(at);
-            self.members.iter_mut().for_each(|m| m.postpone(suspended_for));
-            self.shutdown_timer = self.shutdown_timer.map(|stop| stop.postponed(suspended_for));
-        }
+        self.clock.resume(now);
         let previous_owner = self.previous_terminal_owner.take().filter(|_| foreground);
         let mut actions = Vec::new();
         for index in self.running_indices().collect::<Vec<_>>() {
@@ -286,7 +263,7 @@ impl ServiceGroupStateMachine {
             // Another process deliberately suspended only this service, so the other services keep running.
             return Vec::new();
         }
-        self.suspended_at = Some(now);
+        self.clock.pause(now);
         let mut actions: Vec<ServiceGroupAction> = self
             .running_indices()
             .filter(|&index| index != child)
@@ -331,11 +308,13 @@ impl ServiceGroupStateMachine {
             .map(|_| ServiceGroupAction::TakeTerminal)
     }
 
-    fn running_indices(&self) -> impl Iterator<Item = usize> + '_ {
-        self.members
-            .iter()
-            .enumerate()
-            .filter_map(|(index, m)| m.is_running().then_some(index))
+    fn indices(&self, filter: impl Fn(&ServiceGroupMember) -> bool) -> impl Iterator<Item = usize> {
+        let members = self.members.iter().enumerate();
+        members.filter_map(move |(index, member)| filter(member).then_some(index))
+    }
+
+    fn running_indices(&self) -> impl Iterator<Item = usize> {
+        self.indices(ServiceGroupMember::is_running)
     }
 
     fn signal_all(&self, signal: i32) -> Vec<ServiceGroupAction> {

@@ -3,10 +3,11 @@
 use std::fmt;
 use std::time::Instant;
 
+use lifecycle::{FinalState, Phase, Readiness, StopReason};
 use serde_derive::{Deserialize, Serialize};
 
 use super::ServiceGroupStateMachine;
-use super::member::{ServiceGroupMember, ServiceHealthcheckState, ServiceLifecyclePhase};
+use super::member::ServiceGroupMember;
 
 /// The state of a service. It is serialized as the text that users see, which groups of other releases also send.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,7 +36,7 @@ impl fmt::Display for ServiceState {
 }
 
 /// A snapshot of one service's status, for display.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ServiceStatusSnapshot<'a> {
     pub name: &'a str,
     pub state: ServiceState,
@@ -47,12 +48,38 @@ pub struct ServiceStatusSnapshot<'a> {
     pub is_down: bool,
     /// Number of times the service has been restarted.
     pub restarts: u32,
+    pub is_unselected: bool,
+    pub exit_code: Option<u8>,
+    /// The result and output of the latest check, if the service is unhealthy.
+    pub check_failure: Option<&'a str>,
 }
 
 impl ServiceGroupStateMachine {
     /// Returns the index of the service that owns the terminal or is about to take it.
     pub fn terminal_owner(&self) -> Option<usize> {
         self.terminal_owner
+    }
+
+    pub fn find_by_name(&self, name: &str) -> Option<usize> {
+        self.members.iter().position(|m| m.name == name)
+    }
+
+    /// Returns the index of the running service with this PID.
+    pub fn find_by_pid(&self, pid: i32) -> Option<usize> {
+        self.members.iter().position(|m| m.pid == pid && m.is_running())
+    }
+
+    pub fn is_running(&self, child: usize) -> bool {
+        self.members.get(child).is_some_and(|m| m.is_running())
+    }
+
+    /// Returns whether the service has exited and no restart is scheduled.
+    pub fn has_exited(&self, child: usize) -> bool {
+        self.members.get(child).is_none_or(|m| m.life.has_exited())
+    }
+
+    pub fn is_removed(&self, child: usize) -> bool {
+        self.members.get(child).is_none_or(|m| m.is_removed)
     }
 
     /// Returns the status of all services, in index order.
@@ -62,62 +89,47 @@ impl ServiceGroupStateMachine {
             .map(|(index, member)| ServiceStatusSnapshot {
                 name: &member.name,
                 state: self.state_of(index, member),
-                since: running_since(member),
+                since: member.since.filter(|_| member.is_running()),
                 is_down: matches!(
-                    member.state,
-                    ServiceLifecyclePhase::Exited { success: false } | ServiceLifecyclePhase::Backoff { .. }
+                    member.life.phase(),
+                    Phase::Exited(FinalState::Failed | FinalState::Stopped) | Phase::Backoff(_)
                 ),
                 pid: member.is_running().then_some(member.pid),
                 restarts: member.start_count.saturating_sub(1),
+                is_unselected: member.is_unselected,
+                exit_code: member.exit_code,
+                check_failure: member
+                    .check_failure
+                    .as_deref()
+                    .filter(|_| member.life.is_unhealthy()),
             })
             .collect()
     }
 
     fn state_of(&self, index: usize, member: &ServiceGroupMember) -> ServiceState {
-        let last_exit = || member.last_exit.as_deref();
-        match member.state {
-            ServiceLifecyclePhase::Waiting => match self.pending_dependencies(index) {
-                Some(names) => ServiceState::Described(format!("waiting for {names}")),
+        use ServiceState::Described;
+        let last_exit = member.last_exit.as_deref();
+        let has_check = member.rules.readiness_timeout.is_some();
+        match member.life.phase() {
+            Phase::Waiting => match self.pending_dependencies(index) {
+                Some(names) => Described(format!("waiting for {names}")),
                 None => ServiceState::Waiting,
             },
-            ServiceLifecyclePhase::Starting => ServiceState::Starting,
-            ServiceLifecyclePhase::Running { .. } if self.is_stopping() => ServiceState::Stopping,
-            ServiceLifecyclePhase::Running { .. } if !member.has_executed => ServiceState::Starting,
-            ServiceLifecyclePhase::Running { .. } if member.health.is_some() => match member.health {
-                Some(ServiceHealthcheckState::Healthy) => ServiceState::Healthy,
-                Some(ServiceHealthcheckState::Unhealthy) => ServiceState::Unhealthy,
-                _ => ServiceState::Starting,
-            },
-            ServiceLifecyclePhase::Running { ready: false, .. } if !member.rules.job => {
-                ServiceState::NotReady
-            }
-            ServiceLifecyclePhase::Running { .. } if member.rules.readiness_timeout.is_some() => {
-                ServiceState::Ready
-            }
-            ServiceLifecyclePhase::Running { .. } => ServiceState::Running,
-            ServiceLifecyclePhase::Terminating
-                if member.pending_request.is_some() || self.stopping_since.is_some() =>
-            {
-                ServiceState::Stopping
-            }
-            ServiceLifecyclePhase::Terminating => {
-                ServiceState::Described("readiness timeout, stopping".into())
-            }
-            ServiceLifecyclePhase::Backoff { .. } => {
-                ServiceState::Described(format!("{}, restarting", last_exit().unwrap_or("exited")))
-            }
-            ServiceLifecyclePhase::Exited { success: true } => ServiceState::Finished,
-            ServiceLifecyclePhase::Exited { success: false } => {
-                ServiceState::Described(last_exit().unwrap_or("not started").into())
-            }
+            Phase::Starting => ServiceState::Starting,
+            Phase::Running(_) if !member.has_executed => ServiceState::Starting,
+            Phase::Running(_) if member.life.is_unhealthy() => ServiceState::Unhealthy,
+            Phase::Running(Readiness::TimedOut) => ServiceState::Unhealthy,
+            Phase::Running(Readiness::Pending(_)) if member.has_healthcheck => ServiceState::Starting,
+            Phase::Running(Readiness::Pending(_)) if has_check => ServiceState::NotReady,
+            Phase::Running(Readiness::Ready) if member.has_healthcheck => ServiceState::Healthy,
+            Phase::Running(Readiness::Ready) if has_check => ServiceState::Ready,
+            Phase::Running(_) => ServiceState::Running,
+            Phase::Stopping(StopReason::Failure, _) => Described("readiness timeout, stopping".into()),
+            Phase::Stopping(..) => ServiceState::Stopping,
+            Phase::Backoff(_) => Described(format!("{}, restarting", last_exit.unwrap_or("exited"))),
+            Phase::Exited(FinalState::Finished) => ServiceState::Finished,
+            Phase::Exited(_) => Described(last_exit.unwrap_or("not started").into()),
         }
-    }
-}
-
-fn running_since(member: &ServiceGroupMember) -> Option<Instant> {
-    match member.state {
-        ServiceLifecyclePhase::Running { since, .. } => Some(since),
-        _ => None,
     }
 }
 

@@ -53,9 +53,8 @@ mod tests {
             name,
             state: crate::supervision::group::ServiceState::Described(state.into()),
             since,
-            pid: None,
-            is_down: false,
             restarts,
+            ..ServiceStatusSnapshot::default()
         }
     }
 

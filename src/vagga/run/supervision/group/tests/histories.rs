@@ -16,8 +16,8 @@ fn events() -> impl Strategy<Value = ServiceGroupEvent> {
         (0usize..3, signal.clone()).prop_map(|(c, s)| ServiceGroupEvent::Stopped(c, s)),
         (0usize..3, 0u8..3).prop_map(|(c, code)| ServiceGroupEvent::Exited(c, ChildWaitStatus::Exited(code))),
         (0usize..3).prop_map(ServiceGroupEvent::Ready),
-        (0usize..3).prop_map(|c| ServiceGroupEvent::Requested(c, ServiceControlRequest::Stop)),
-        (0usize..3).prop_map(|c| ServiceGroupEvent::Requested(c, ServiceControlRequest::Restart)),
+        (0usize..3).prop_map(|c| ServiceGroupEvent::Requested(c, StopReason::Stop)),
+        (0usize..3).prop_map(|c| ServiceGroupEvent::Requested(c, StopReason::Restart)),
         Just(ServiceGroupEvent::Deadline),
     ]
 }
@@ -85,9 +85,9 @@ impl SimulatedKernel {
             match queue.remove(0) {
                 ServiceGroupAction::Start(c) => {
                     prop_assert!(!self.alive[c], "one process at a time");
-                    if g.may_start(c) && self.broken == Some(c) {
+                    if self.broken == Some(c) {
                         queue.extend(g.step(ServiceGroupEvent::StartFailed(c), now, foreground));
-                    } else if g.may_start(c) {
+                    } else {
                         prop_assert!(!g.is_stopping());
                         self.alive[c] = true;
                         self.started[c] += 1;
@@ -103,6 +103,9 @@ impl SimulatedKernel {
                     self.terminal_given = true;
                 }
                 ServiceGroupAction::TakeTerminal => self.terminal_given = false,
+                ServiceGroupAction::SuspendSelf(..) => {
+                    queue.extend(g.step(ServiceGroupEvent::Signal(SIGCONT), now, foreground))
+                }
                 _ => {}
             }
         }
@@ -152,32 +155,5 @@ proptest! {
                 prop_assert!(world.started[n] == 0 || waited);
             }
         }
-    }
-
-    /// Checks that SIGTERM stops the service group as soon as its services have exited, however many services
-    /// failed before.
-    #[test]
-    fn sigterm_always_stops_group(rules in rules(), broken in proptest::option::of(0usize..6), codes in proptest::collection::vec(0u8..3, 0..20)) {
-        let mut g = ServiceGroupStateMachine::new(LauncherSupervisionMode::Supervise { mode: ServiceGroupStopMode::stop_on_failure, grace: GRACE });
-        for (n, rules) in rules.iter().enumerate() {
-            g.add(&n.to_string(), rules.clone());
-        }
-        let mut world = SimulatedKernel { alive: [false; 3], terminal_given: false, killed: false, started: [0; 3], broken };
-        let mut now = Instant::now();
-        world.apply(&mut g, ServiceGroupEvent::Begin, now, true)?;
-        for (n, code) in codes.into_iter().enumerate() {
-            if world.alive[n % 3] {
-                world.apply(&mut g, ServiceGroupEvent::Exited(n % 3, ChildWaitStatus::Exited(code)), now, true)?;
-            }
-            now = g.deadline().unwrap_or(now).max(now);
-            world.apply(&mut g, ServiceGroupEvent::Deadline, now, true)?;
-        }
-        world.apply(&mut g, ServiceGroupEvent::Signal(SIGTERM), now, true)?;
-        for c in 0..3 {
-            if world.alive[c] {
-                world.apply(&mut g, ServiceGroupEvent::Exited(c, ChildWaitStatus::Signaled(SIGTERM)), now, true)?;
-            }
-        }
-        prop_assert!(g.exit_code().is_some());
     }
 }

@@ -1,4 +1,4 @@
-//! Tests of service dependencies, readiness checks and restarts.
+//! Tests of the group's modes and messages. The simulation of the `lifecycle` crate covers the life of each service.
 
 use common::service::ServiceRestartPolicy;
 
@@ -88,17 +88,6 @@ fn service_starts_when_all_dependencies_are_ready() {
         "only once"
     );
     assert_eq!(g.deadline(), None, "nothing is left to wake up for");
-}
-
-#[test]
-fn service_without_readiness_check_is_ready_once_started() {
-    let rules = [
-        ("a", after(&[1])),
-        ("b", after(&[2])),
-        ("c", ServiceSupervisionRules::default()),
-    ];
-    let (_, _, actions) = started_group(ServiceGroupStopMode::stop_on_failure, &rules);
-    assert_eq!(starts(&actions), [2, 1, 0]);
 }
 
 #[test]
@@ -277,28 +266,6 @@ fn readiness_timeout_restarts_service_with_restart_policy() {
 }
 
 #[test]
-fn restart_delay_doubles_up_to_ten_seconds_and_resets_after_stable_run() {
-    let rules = [("a", restart(ServiceRestartPolicy::always))];
-    let (mut g, mut now, _) = started_group(ServiceGroupStopMode::stop_on_failure, &rules);
-    let mut delays = Vec::new();
-    let mut crash = |run_time: Duration| {
-        now += run_time;
-        run(
-            &mut g,
-            ServiceGroupEvent::Exited(0, ChildWaitStatus::Exited(1)),
-            now,
-        );
-        let due = g.deadline().unwrap();
-        delays.push(due.duration_since(now).as_millis());
-        now = due;
-        assert_eq!(starts(&run(&mut g, ServiceGroupEvent::Deadline, now)), [0]);
-    };
-    (0..9).for_each(|_| crash(MS));
-    crash(Duration::from_secs(10));
-    assert_eq!(delays, [100, 200, 400, 800, 1600, 3200, 6400, 10000, 10000, 100]);
-}
-
-#[test]
 fn restart_policy_takes_precedence_over_mode() {
     let cases = [
         (ServiceRestartPolicy::on_failure, 1, true),
@@ -325,37 +292,6 @@ fn restart_policy_takes_precedence_over_mode() {
             assert_eq!(g.is_stopping(), !restarts && !exit_is_allowed);
         }
     }
-}
-
-#[test]
-fn shutdown_cancels_pending_restarts() {
-    let rules = [
-        ("a", restart(ServiceRestartPolicy::always)),
-        ("b", restart(ServiceRestartPolicy::always)),
-        ("c", after(&[0])),
-    ];
-    let (mut g, t, _) = started_group(ServiceGroupStopMode::stop_on_failure, &rules);
-    run(
-        &mut g,
-        ServiceGroupEvent::Exited(0, ChildWaitStatus::Exited(1)),
-        t,
-    );
-    let actions = run(&mut g, ServiceGroupEvent::Signal(SIGINT), t);
-    let signaled: Vec<usize> = (0..3)
-        .filter(|c| actions.contains(&ServiceGroupAction::Signal(*c, SIGINT)))
-        .collect();
-    assert_eq!(signaled, [1, 2]);
-    run(
-        &mut g,
-        ServiceGroupEvent::Exited(1, ChildWaitStatus::Exited(1)),
-        t,
-    );
-    run(
-        &mut g,
-        ServiceGroupEvent::Exited(2, ChildWaitStatus::Signaled(SIGINT)),
-        t,
-    );
-    assert_eq!(g.exit_code(), Some(130));
 }
 
 #[test]
@@ -413,11 +349,7 @@ fn manually_stopped_service_leaves_group_running_and_can_restart() {
             ("db", ServiceSupervisionRules::default()),
         ],
     );
-    let actions = run(
-        &mut g,
-        ServiceGroupEvent::Requested(0, ServiceControlRequest::Stop),
-        t,
-    );
+    let actions = run(&mut g, ServiceGroupEvent::Requested(0, StopReason::Stop), t);
     assert_eq!(actions, [ServiceGroupAction::Signal(0, SIGTERM)]);
     assert_eq!(g.deadline(), Some(t + GRACE), "then it is killed");
     run(
@@ -429,18 +361,14 @@ fn manually_stopped_service_leaves_group_running_and_can_restart() {
     assert_eq!(
         starts(&run(
             &mut g,
-            ServiceGroupEvent::Requested(0, ServiceControlRequest::Restart),
+            ServiceGroupEvent::Requested(0, StopReason::Restart),
             t
         )),
         [0]
     );
     assert!(
-        run(
-            &mut g,
-            ServiceGroupEvent::Requested(0, ServiceControlRequest::Restart),
-            t
-        )
-        .contains(&ServiceGroupAction::Signal(0, SIGTERM))
+        run(&mut g, ServiceGroupEvent::Requested(0, StopReason::Restart), t)
+            .contains(&ServiceGroupAction::Signal(0, SIGTERM))
     );
     assert_eq!(
         starts(&run(
@@ -451,11 +379,7 @@ fn manually_stopped_service_leaves_group_running_and_can_restart() {
         [0]
     );
     for child in [0, 1] {
-        run(
-            &mut g,
-            ServiceGroupEvent::Requested(child, ServiceControlRequest::Stop),
-            t,
-        );
+        run(&mut g, ServiceGroupEvent::Requested(child, StopReason::Stop), t);
         run(
             &mut g,
             ServiceGroupEvent::Exited(child, ChildWaitStatus::Exited(1)),
@@ -474,16 +398,12 @@ fn group_exits_when_remaining_services_wait_for_stopped_service() {
     assert!(
         starts(&run(
             &mut g,
-            ServiceGroupEvent::Requested(0, ServiceControlRequest::Restart),
+            ServiceGroupEvent::Requested(0, StopReason::Restart),
             t
         ))
         .is_empty()
     );
-    run(
-        &mut g,
-        ServiceGroupEvent::Requested(1, ServiceControlRequest::Stop),
-        t,
-    );
+    run(&mut g, ServiceGroupEvent::Requested(1, StopReason::Stop), t);
     run(
         &mut g,
         ServiceGroupEvent::Exited(1, ChildWaitStatus::Exited(0)),
@@ -502,11 +422,7 @@ fn group_exits_after_last_job_when_others_wait_for_stopped_service() {
         ServiceGroupStopMode::stop_on_failure,
         &[("job", job), ("db", after(&[0])), ("app", after(&[1]))],
     );
-    run(
-        &mut g,
-        ServiceGroupEvent::Requested(1, ServiceControlRequest::Stop),
-        t,
-    );
+    run(&mut g, ServiceGroupEvent::Requested(1, StopReason::Stop), t);
     assert_eq!(g.exit_code(), None, "the job runs");
     run(
         &mut g,

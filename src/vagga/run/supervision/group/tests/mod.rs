@@ -44,9 +44,7 @@ fn run(g: &mut ServiceGroupStateMachine, event: ServiceGroupEvent, now: Instant)
     let mut next = 0;
     while let Some(action) = all.get(next).cloned() {
         next += 1;
-        if let ServiceGroupAction::Start(child) = action
-            && g.may_start(child)
-        {
+        if let ServiceGroupAction::Start(child) = action {
             all.extend(g.step(ServiceGroupEvent::Started(child, 100 + child as i32), now, true));
         }
     }
