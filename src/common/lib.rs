@@ -15,6 +15,7 @@ pub mod lithos_config;
 pub mod log_rotation;
 pub mod metrics;
 pub mod port_relay;
+pub mod probe;
 pub mod secrets;
 pub mod service;
 pub mod text;

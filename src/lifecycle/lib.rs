@@ -6,6 +6,7 @@
 
 mod backoff;
 mod check_failure;
+pub mod health;
 pub mod order;
 mod rules;
 mod service;

@@ -1,75 +1,65 @@
-//! Finds the process that owns a listening TCP socket without connecting to it. Socket inodes from
-//! `/proc/net/tcp` and `/proc/net/tcp6` are matched against the links in `/proc/PID/fd`.
+//! Lists the listening TCP sockets, and finds their owners without connecting to them. Socket inodes are matched
+//! against the links in `/proc/PID/fd`.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader};
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::os::fd::AsFd;
 use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
 
 use crate::at;
+use crate::netlink::tcp_sockets;
+pub use crate::netlink::tcp_sockets::ListeningSocket;
 use crate::proc::{ProcPidStatFields, ProcfsReader, parse_number};
 
 /// A value of the state column in `/proc/net/tcp`.
 const TCP_LISTEN: &[u8] = b"0A";
 
-/// The result of checking whether a set of processes owns the socket that listens on an address.
+/// The relation of a socket to a set of processes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ListenerOwnerCheckResult {
-    /// No socket in this network namespace listens on the address. If connections still succeed, the server
-    /// is on another host or a packet filter redirects them.
-    NoListener,
-    /// The socket is owned by one of the processes that the caller asked about.
+pub enum SocketOwner {
+    /// One of the processes has the socket open.
     Candidate,
-    /// The socket is not owned by any of the processes that the caller asked about.
     Other,
-    /// The owner is unknown. Some of the processes that the caller asked about cannot be inspected, and none
-    /// of the others owns the socket.
+    /// Some of the processes cannot be inspected, and none of the others has the socket open.
     Unknown,
 }
 
-/// Checks whether one of the processes `candidate_pids` listens on `address` in the current network
-/// namespace. The PIDs must be valid in the `/proc` mount that the reader `proc` has opened.
-///
-/// If several sockets match, the most specific bind address wins, as in the kernel.
-pub fn listener_owner(
-    proc: &mut ProcfsReader,
-    address: &SocketAddr,
-    candidate_pids: &[u32],
-) -> io::Result<ListenerOwnerCheckResult> {
-    let sockets = listener_inodes(proc, address)?;
-    if sockets.is_empty() {
-        return Ok(ListenerOwnerCheckResult::NoListener);
-    }
-    let mut any_uninspectable = false;
-    for pid in candidate_pids {
-        match has_socket_open(proc, *pid, &sockets) {
-            Ok(true) => return Ok(ListenerOwnerCheckResult::Candidate),
-            Ok(false) => {}
-            Err(_) => any_uninspectable |= may_own_sockets(proc, *pid),
-        }
-    }
-    Ok(if any_uninspectable {
-        ListenerOwnerCheckResult::Unknown
-    } else {
-        ListenerOwnerCheckResult::Other
-    })
+/// Returns the listening sockets of the current network namespace.
+pub fn list() -> io::Result<Vec<ListeningSocket>> {
+    // Each read of `/proc/net/tcp` scans the kernel's whole table of connections, which takes milliseconds even if it is
+    // empty. The file therefore serves only kernels without the module tcp_diag.
+    tcp_sockets::listeners().or_else(|_| read_tables(&ProcfsReader::open(Path::new("/proc"))?, "net"))
 }
 
-/// Returns the inodes of the listening sockets that would receive connections to `address`.
-pub fn listener_inodes(proc: &ProcfsReader, address: &SocketAddr) -> io::Result<Vec<u64>> {
-    let mut matching = Vec::new();
-    for table in ["net/tcp", "net/tcp6"] {
-        match proc.open_file(table) {
-            Ok(file) => collect_matching_listeners(file.into(), address, &mut matching)?,
-            // `/proc/net/tcp6` does not exist if the kernel was built without IPv6.
-            Err(e) if e.kind() == io::ErrorKind::NotFound && table == "net/tcp6" => {}
-            Err(e) => return Err(e),
+/// Returns the inodes of the `listeners` that would receive connections to `address`. If several sockets match, the
+/// most specific bind address wins, as in the kernel.
+pub fn receivers(listeners: &[ListeningSocket], address: SocketAddr) -> Vec<u64> {
+    let on_port = listeners
+        .iter()
+        .filter(|socket| socket.address.port() == address.port());
+    let ranked =
+        on_port.filter_map(|socket| Some((match_rank(socket.address.ip(), address.ip())?, socket.inode)));
+    let best_rank = ranked.clone().map(|(rank, _)| rank).min();
+    ranked
+        .filter(|(rank, _)| Some(*rank) == best_rank)
+        .map(|(_, inode)| inode)
+        .collect()
+}
+
+/// Checks whether one of the processes `candidate_pids` has one of the socket inodes in `sockets` open. The PIDs must be
+/// valid in the `/proc` mount that `proc` has opened.
+pub fn owner(proc: &mut ProcfsReader, sockets: &[u64], candidate_pids: &[u32]) -> SocketOwner {
+    let mut owner = SocketOwner::Other;
+    for pid in candidate_pids {
+        match has_socket_open(proc, *pid, sockets) {
+            Ok(true) => return SocketOwner::Candidate,
+            Err(_) if may_own_sockets(proc, *pid) => owner = SocketOwner::Unknown,
+            _ => {}
         }
     }
-    let nearest = matching.iter().map(|(distance, _)| *distance).min();
-    matching.retain(|(distance, _)| Some(*distance) == nearest);
-    Ok(matching.into_iter().map(|(_, inode)| inode).collect())
+    owner
 }
 
 /// Returns the addresses that the processes `pids` listen on. All processes must be in the same network
@@ -78,76 +68,47 @@ pub fn addresses_of_processes(proc: &ProcfsReader, pids: &[u32]) -> io::Result<V
     let Some(first) = pids.first() else {
         return Ok(Vec::new());
     };
-    let mut listeners = Vec::new();
-    for table in ["net/tcp", "net/tcp6"] {
-        if let Ok(file) = proc.open_file(&format!("{first}/{table}")) {
-            for_each_listener(file.into(), |local, inode| {
-                listeners.extend(inode.map(|inode| (local, inode)))
-            })?;
-        }
-    }
-    let held = |inode: u64| {
+    let mut listeners = read_tables(proc, &format!("{first}/net"))?;
+    listeners.retain(|socket| {
         pids.iter().any(|pid| {
-            has_socket_open(proc, *pid, &[inode])
-                .or_else(|_| has_inode_open(proc, *pid, inode))
+            has_socket_open(proc, *pid, &[socket.inode])
+                .or_else(|_| has_inode_open(proc, *pid, socket.inode))
                 .unwrap_or(false)
         })
-    };
-    listeners.retain(|(_, inode)| held(*inode));
-    Ok(listeners.into_iter().map(|(address, _)| address).collect())
+    });
+    Ok(listeners.iter().map(|socket| socket.address).collect())
 }
 
-/// Returns the bind addresses of all sockets that listen on `port` in the current network namespace.
-pub fn addresses_on_port(proc: &ProcfsReader, port: u16) -> io::Result<Vec<SocketAddr>> {
-    let mut addresses = addresses(proc)?;
-    addresses.retain(|address| address.port() == port);
-    Ok(addresses)
-}
-
-/// Returns the bind addresses of all listening sockets in the current network namespace.
-pub fn addresses(proc: &ProcfsReader) -> io::Result<Vec<SocketAddr>> {
-    let mut addresses = Vec::new();
-    for table in ["net/tcp", "net/tcp6"] {
-        match proc.open_file(table) {
-            Ok(file) => for_each_listener(file.into(), |local, _| addresses.push(local))?,
-            Err(e) if e.kind() == io::ErrorKind::NotFound && table == "net/tcp6" => {}
-            Err(e) => return Err(e),
+/// Reads the listening sockets from `tcp` and `tcp6` in the directory `dir` of `/proc`.
+fn read_tables(proc: &ProcfsReader, dir: &str) -> io::Result<Vec<ListeningSocket>> {
+    let mut listeners = Vec::new();
+    for table in ["tcp", "tcp6"] {
+        let file = match proc.open_file(&format!("{dir}/{table}")) {
+            // The kernel may have been built without IPv6.
+            Err(e) if e.kind() == io::ErrorKind::NotFound && table == "tcp6" => continue,
+            file => File::from(file?),
+        };
+        for line in BufReader::new(file).split(b'\n').skip(1) {
+            let line = line?;
+            let mut words = line.split(u8::is_ascii_whitespace).filter(|w| !w.is_empty());
+            // Columns: `sl local_address rem_address st queues timer retransmits uid timeout inode`.
+            let (local, state, inode) = (words.nth(1), words.nth(1), words.nth(5));
+            // The kernel lists the listening sockets first.
+            if state != Some(TCP_LISTEN) {
+                break;
+            }
+            if let Some(address) = local.and_then(parse_socket_address)
+                && let Some(inode) = inode.and_then(parse_number)
+            {
+                listeners.push(ListeningSocket {
+                    address,
+                    inode,
+                    is_ipv6_only: false,
+                });
+            }
         }
     }
-    Ok(addresses)
-}
-
-/// Finds the sockets that listen on `address` in `table`, which is `/proc/net/tcp` or `/proc/net/tcp6`.
-/// Appends a `(rank, inode)` pair for each socket to `matching`. A lower rank means a more specific bind
-/// address.
-fn collect_matching_listeners(
-    table: File,
-    address: &SocketAddr,
-    matching: &mut Vec<(u8, u64)>,
-) -> io::Result<()> {
-    for_each_listener(table, |local, inode| {
-        let rank = match_rank(local.ip(), address.ip()).filter(|_| local.port() == address.port());
-        matching.extend(rank.zip(inode));
-    })
-}
-
-/// Calls `visit` with the address and inode of each listening socket in `table`, which is `/proc/net/tcp` or
-/// `/proc/net/tcp6`. The kernel lists listening sockets first, so reading stops at the first other socket.
-/// This avoids reading thousands of established connections.
-fn for_each_listener(table: File, mut visit: impl FnMut(SocketAddr, Option<u64>)) -> io::Result<()> {
-    for line in BufReader::new(table).split(b'\n').skip(1) {
-        let line = line?;
-        let mut words = line.split(u8::is_ascii_whitespace).filter(|w| !w.is_empty());
-        // Columns: `sl local_address rem_address st queues timer retransmits uid timeout inode`.
-        let (local, state, inode) = (words.nth(1), words.nth(1), words.nth(5));
-        if state != Some(TCP_LISTEN) {
-            break;
-        }
-        if let Some(local) = local.and_then(parse_socket_address) {
-            visit(local, inode.and_then(parse_number));
-        }
-    }
-    Ok(())
+    Ok(listeners)
 }
 
 /// Ranks how specifically the bind address `bound` matches the destination address `target`. Among several
@@ -229,56 +190,44 @@ fn may_own_sockets(proc: &mut ProcfsReader, pid: u32) -> bool {
 #[cfg(test)]
 mod tests {
     use std::net::TcpListener;
-    use std::path::Path;
     use std::process::Command;
 
     use super::*;
 
-    fn owner_of(address: &str, candidate_pids: &[u32]) -> ListenerOwnerCheckResult {
-        let mut proc = ProcfsReader::open(Path::new("/proc")).unwrap();
-        listener_owner(&mut proc, &address.parse().unwrap(), candidate_pids).unwrap()
-    }
-
     #[test]
-    fn finds_process_that_listens_on_port() {
+    fn netlink_and_procfs_find_the_listener_and_its_process() {
         let mut other = Command::new("sleep").arg("60").spawn().unwrap();
-        let self_pid = std::process::id();
+        let mut proc = ProcfsReader::open(Path::new("/proc")).unwrap();
         for bound in ["127.0.0.1:0", "0.0.0.0:0", "[::]:0", "[::1]:0"] {
             let Ok(listener) = TcpListener::bind(bound) else {
                 assert!(bound.starts_with('['), "only IPv6 may be missing");
                 continue;
             };
-            let port = listener.local_addr().unwrap().port();
             let host = if bound == "[::1]:0" { "[::1]" } else { "127.0.0.1" };
-            let address = format!("{host}:{port}");
+            let address = format!("{host}:{}", listener.local_addr().unwrap().port());
+            let address: SocketAddr = address.parse().unwrap();
+            let client = std::net::TcpStream::connect(address).unwrap();
+            let sockets = receivers(&list().unwrap(), address);
             assert_eq!(
-                owner_of(&address, &[other.id(), self_pid]),
-                ListenerOwnerCheckResult::Candidate,
+                sockets,
+                receivers(&read_tables(&proc, "net").unwrap(), address),
+                "{bound}"
+            );
+            let both = [other.id(), std::process::id()];
+            assert_eq!(
+                owner(&mut proc, &sockets, &both),
+                SocketOwner::Candidate,
                 "{bound}"
             );
             assert_eq!(
-                owner_of(&address, &[other.id()]),
-                ListenerOwnerCheckResult::Other,
+                owner(&mut proc, &sockets, &[other.id()]),
+                SocketOwner::Other,
                 "{bound}"
             );
+            assert!(receivers(&list().unwrap(), client.local_addr().unwrap()).is_empty());
         }
-        assert_eq!(
-            owner_of("127.0.0.1:1", &[self_pid]),
-            ListenerOwnerCheckResult::NoListener
-        );
         other.kill().unwrap();
         other.wait().unwrap();
-    }
-
-    #[test]
-    fn ignores_connected_sockets() {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let client = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
-        let address = client.local_addr().unwrap().to_string();
-        assert_eq!(
-            owner_of(&address, &[std::process::id()]),
-            ListenerOwnerCheckResult::NoListener
-        );
     }
 
     #[test]

@@ -1,9 +1,6 @@
 //! Waits for child processes with waitid(2) and converts their status to a shell exit code.
 
-use std::time::Duration;
 use std::{io, mem};
-
-use crate::{deadline, process};
 
 /// A state change of a child process, as reported by waitid(2).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -95,16 +92,4 @@ pub fn wait(pid: Option<i32>, options: ChildWaitOptions) -> io::Result<Option<(i
         _ => ChildWaitStatus::Signaled(status),
     };
     Ok(Some((pid, status)))
-}
-
-/// Reaps the child `pid`, checking it every `interval`. After `timeout`, kills and reaps it, and returns `None`.
-pub fn wait_or_kill(pid: i32, timeout: Duration, interval: Duration) -> io::Result<Option<ChildWaitStatus>> {
-    if let Some((_, status)) = deadline::wait_for(timeout, interval, || {
-        wait(Some(pid), ChildWaitOptions::NONBLOCKING)
-    })? {
-        return Ok(Some(status));
-    }
-    process::kill(pid, libc::SIGKILL)?;
-    wait(Some(pid), ChildWaitOptions::default())?;
-    Ok(None)
 }

@@ -17,10 +17,11 @@
 //! }
 //! ```
 //!
-//! Three more attributes serve the files that our programs [write](super::write):
+//! Four more attributes serve the files that our programs [write](super::write):
 //!
 //! * `#[implement(Default)]` on a struct takes `Default` from the defaults of its keys.
 //! * `#[write_order(a, b)]` on a struct puts these keys first, if the struct is a whole file.
+//! * `#[starts_with(field: Type)]` on a struct includes the keys of another struct before its own.
 //! * `#[key(always_written())]` on a key calls that method of [`ConfigKeySchema`]. So does `with_alias("name")`.
 
 use std::collections::BTreeMap;
@@ -210,6 +211,7 @@ macro_rules! keys {
         $(#[implement($implemented:ident)])?
         $(#[scalar($scalar:ident)])?
         $(#[write_order($($ordered:ident),+)])?
+        $(#[starts_with($first_part:ident: $first:ty)])?
         pub struct $name:ident {
             $(
                 $(#[doc = $doc:literal])+
@@ -224,6 +226,11 @@ macro_rules! keys {
         #[derive(Debug, Clone, PartialEq, serde_derive::Serialize, serde_derive::Deserialize)]
         $(#[derive($($derive),+)])?
         pub struct $name {
+            $(
+                #[doc = "Keys that other structures have too."]
+                #[serde(flatten)]
+                pub $first_part: $first,
+            )?
             $(
                 $(#[doc = $doc])+
                 $(#[serde($($serde)*)])?
@@ -251,14 +258,14 @@ macro_rules! keys {
 
         impl $crate::config::keys::HasConfigSchema for $name {
             const KIND: $crate::config::ConfigValueSchema = $crate::config::ConfigValueSchema::Structure(&$crate::config::ConfigStructSchema {
-                keys: &[Self::KEYS $(, <$other>::KEYS)*],
+                keys: &[$(<$first>::KEYS,)? Self::KEYS $(, <$other>::KEYS)*],
                 scalar: $crate::config::keys::keys!(@scalar $($scalar)?),
             });
             const ABOUT: &'static str = concat!($($about),+).trim_ascii();
             $(const WRITE_ORDER: &'static [&'static str] = &[$(stringify!($ordered)),+];)?
         }
 
-        $crate::config::keys::keys!(@implement [$($implemented)?] $name $($key)*);
+        $crate::config::keys::keys!(@implement [$($implemented)?] $name [$($first_part)?] $($key)*);
     };
     (
         $(#[doc = $about:literal])+
@@ -317,12 +324,12 @@ macro_rules! keys {
             const MISSING: $crate::config::ConfigKeyDefault = $crate::config::ConfigKeyDefault::Tag(stringify!($first));
         }
     };
-    (@implement [] $($unused:ident)+) => {};
-    (@implement [Default] $name:ident $($key:ident)+) => {
+    (@implement [] $($unused:tt)+) => {};
+    (@implement [Default] $name:ident [$($part:ident)?] $($key:ident)+) => {
         impl Default for $name {
             fn default() -> $name {
                 let mut keys = $name::KEYS.iter();
-                $name { $($key: $crate::config::keys::default_value(keys.next())),+ }
+                $name { $($part: Default::default(),)? $($key: $crate::config::keys::default_value(keys.next())),+ }
             }
         }
     };

@@ -11,7 +11,7 @@
 //! | Publishing the daemon's own metrics | [`metric_files`], with [`crate::metrics`] |
 //! | Reporting the daemon's resource usage | [`usage`] |
 //! | Reporting the daemon's own readiness to systemd | [`service_manager`] |
-//! | Checking whether a service is ready | [`ready_notification`], [`http_check`], [`page_request`] |
+//! | Checking whether a service is ready | [`crate::probe`], [`http_check`], [`page_request`] |
 
 pub mod executable;
 pub mod handover;
@@ -21,7 +21,6 @@ pub mod last_good;
 pub mod metric_files;
 pub mod page_request;
 pub mod pid_file;
-pub mod ready_notification;
 pub mod service_manager;
 pub mod signals;
 pub mod syslog;

@@ -449,15 +449,23 @@ keys! {
 }
 
 keys! {
+    /// The probes that readiness checks and liveness checks have in common.
+    #[implement(Default)]
+    pub struct ProbeConfig {
+        /// TCP port that must accept connections. Only `ready` can combine it with `command`, and then both must pass.
+        tcp: Option<String>,
+        /// `PORT` or `PORT/PATH` that must respond to an HTTP GET request with a status from 200 to 399.
+        http: Option<String>,
+        /// Program and arguments of a command that must exit with code 0.
+        command: Option<Vec<String>>,
+    }
+}
+
+keys! {
     /// A readiness check.
     #[implement(Default)]
+    #[starts_with(probe: ProbeConfig)]
     pub struct ReadinessCheckConfig {
-        /// TCP port that accepts connections once the process is ready. If `command` is set too, both must pass.
-        tcp: Option<String>,
-        /// `PORT` or `PORT/PATH` that responds to an HTTP GET request with a status from 200 to 399 once the process is ready.
-        http: Option<String>,
-        /// Program and arguments of a command that exits with code 0 once the process is ready.
-        command: Option<Vec<String>>,
         /// File that exists once the process is ready.
         file: Option<PathBuf> as ABSOLUTE,
         /// Waits for the process to send `READY=1` to the socket in `NOTIFY_SOCKET`; see sd_notify(3).
@@ -471,13 +479,8 @@ keys! {
 keys! {
     /// A liveness check.
     #[implement(Default)]
+    #[starts_with(probe: ProbeConfig)]
     pub struct LivenessCheckConfig {
-        /// TCP port that must accept connections.
-        tcp: Option<String>,
-        /// `PORT` or `PORT/PATH` that must respond to an HTTP GET request with a status from 200 to 399.
-        http: Option<String>,
-        /// Program and arguments of a command that must exit with code 0.
-        command: Option<Vec<String>>,
         /// File that the process must modify regularly.
         file: Option<PathBuf> as ABSOLUTE,
         /// Requires the process to send `WATCHDOG=1` regularly; see sd_notify(3).
@@ -547,6 +550,12 @@ impl LithosContainerConfig {
     pub fn kill_timeout(&self) -> Duration {
         self.kill_timeout
             .map_or(DEFAULT_KILL_TIMEOUT, Duration::from_millis)
+    }
+
+    /// Returns the probes of the health checks, each with the name of its key.
+    pub fn probes(&self) -> impl Iterator<Item = (&'static str, &ProbeConfig)> {
+        let ready = self.ready.iter().map(|check| ("ready", &check.probe));
+        ready.chain(self.health.iter().map(|check| ("health", &check.probe)))
     }
 
     pub fn persistent_volumes(&self) -> impl Iterator<Item = (&PathBuf, &PersistentVolumeConfig)> {

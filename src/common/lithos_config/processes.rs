@@ -20,7 +20,7 @@ keys! {
 
 keys! {
     /// The additional readiness conditions of a release that has yet to prove itself.
-    #[derive(Default)]
+    #[derive(Default, Eq)]
     pub struct StartCheckConfig {
         /// Counts `ready.timeout` only while the service responds and fails its check. Until then, it stays `starting`.
         await_response: bool = false,

@@ -105,6 +105,41 @@ keys! {
     }
 }
 
+/// Returns Docker's default if `value` is missing or 0.
+fn or_seconds(value: Option<Duration>, default: u64) -> Duration {
+    value
+        .filter(|value| !value.is_zero())
+        .unwrap_or(Duration::from_secs(default))
+}
+
+impl ServiceHealthcheckConfig {
+    /// Returns the check that applies after the start period, completed with Docker's defaults.
+    pub fn liveness_check(&self) -> ServiceLivenessCheck {
+        ServiceLivenessCheck {
+            tcp: None,
+            http: None,
+            command: self.command.clone(),
+            interval: or_seconds(self.interval, 30),
+            timeout: or_seconds(self.timeout, 30),
+            failures: self.retries.filter(|count| *count > 0).unwrap_or(3),
+        }
+    }
+
+    pub fn start_interval(&self) -> Duration {
+        or_seconds(self.start_interval, 5)
+    }
+
+    /// Returns the longest time until a new service is either healthy or unhealthy.
+    pub fn max_startup_time(&self) -> Duration {
+        let check = self.liveness_check();
+        let probes = check
+            .interval
+            .saturating_add(check.timeout)
+            .saturating_mul(check.failures);
+        probes.saturating_add(self.start_period.unwrap_or_default())
+    }
+}
+
 impl ServiceReadinessCheck {
     /// Returns the port or `ADDRESS:PORT` to which a `tcp` or `http` check connects.
     pub fn endpoint(&self) -> Option<String> {

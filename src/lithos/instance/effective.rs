@@ -9,7 +9,7 @@ use sys::listen::TcpListenOptions;
 
 use super::substitute::{MAX_SUBSTITUTED_BYTES, TOO_LARGE};
 use super::{InstanceTemplateVariables, SecretVariables};
-use crate::config::container::PortVariableOptions;
+use crate::config::container::{PortVariableOptions, ProbeConfig};
 use crate::config::{LithosContainerConfig, LithosVolumeConfig, TcpPortConfig, TemplateVariableType};
 
 /// First file descriptor used for socket activation. See sd_listen_fds(3).
@@ -53,36 +53,22 @@ pub struct SubstitutedContainerConfig {
     pub listeners: Vec<TcpListenerSpec>,
     /// The value of `host-name`, if set.
     pub host_name: Option<String>,
-    /// Port of the TCP readiness check (`ready.tcp`).
-    pub ready_port: Option<u16>,
-    /// Port of the TCP liveness check (`health.tcp`).
-    pub health_port: Option<u16>,
-    /// The value of `ready.http` or `ready.command`.
-    pub ready_probe: Option<SubstitutedProbe>,
-    /// The value of `health.http` or `health.command`.
-    pub health_probe: Option<SubstitutedProbe>,
+    pub ready: SubstitutedProbes,
+    pub health: SubstitutedProbes,
 }
 
-/// An HTTP or command health check, after substitution.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum SubstitutedProbe {
-    Http(HttpCheckTarget),
-    Command { program: String, arguments: Vec<String> },
+/// The probes of one health check, after substitution.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct SubstitutedProbes {
+    pub tcp: Option<u16>,
+    pub http: Option<HttpCheckTarget>,
+    /// The program and its arguments. Empty if there is no command.
+    pub command: Vec<String>,
 }
 
-impl SubstitutedProbe {
-    pub fn arguments(&self) -> &[String] {
-        match self {
-            SubstitutedProbe::Http(_) => &[],
-            SubstitutedProbe::Command { arguments, .. } => arguments,
-        }
-    }
-
+impl SubstitutedProbes {
     pub fn http_port(&self) -> Option<u16> {
-        match self {
-            SubstitutedProbe::Http(target) => Some(target.port),
-            SubstitutedProbe::Command { .. } => None,
-        }
+        self.http.as_ref().map(|target| target.port)
     }
 }
 
@@ -149,17 +135,11 @@ impl SubstitutedContainerConfig {
             .host_name
             .as_ref()
             .map(|name| substituter.substitute("host-name", name));
-        let ready = container.ready.as_ref().and_then(|r| r.tcp.as_deref());
-        effective.ready_port = ready.and_then(|port| substituter.substitute_port("ready.tcp", port));
-        let health = container.health.as_ref().and_then(|h| h.tcp.as_deref());
-        effective.health_port = health.and_then(|port| substituter.substitute_port("health.tcp", port));
         if let Some(ready) = &container.ready {
-            effective.ready_probe =
-                substituter.substitute_probe("ready", ready.http.as_deref(), ready.command.as_deref());
+            effective.ready = substituter.substitute_probes("ready", &ready.probe);
         }
         if let Some(health) = &container.health {
-            effective.health_probe =
-                substituter.substitute_probe("health", health.http.as_deref(), health.command.as_deref());
+            effective.health = substituter.substitute_probes("health", &health.probe);
         }
         add_socket_activation(&mut effective, container, &mut substituter);
         if substituter.errors.is_empty() {
@@ -226,29 +206,29 @@ impl TemplateSubstituter<'_> {
         value
     }
 
-    fn substitute_probe(
-        &mut self,
-        section: &str,
-        http: Option<&str>,
-        command: Option<&[String]>,
-    ) -> Option<SubstitutedProbe> {
-        if let Some(http) = http {
-            let (key, before) = (format!("{section}.http"), self.errors.len());
-            let target = self.substitute(&key, http).parse::<HttpCheckTarget>();
-            if let (Err(reason), true) = (&target, self.errors.len() == before) {
-                self.errors.push(format!("{key}: {reason}"));
-            }
-            return target.ok().map(SubstitutedProbe::Http);
+    fn substitute_probes(&mut self, section: &str, config: &ProbeConfig) -> SubstitutedProbes {
+        let mut probes = SubstitutedProbes::default();
+        if let Some(port) = &config.tcp {
+            probes.tcp = self.substitute_port(&format!("{section}.tcp"), port);
         }
-        let key = format!("{section}.command");
-        let (program, arguments) = command?.split_first()?;
-        Some(SubstitutedProbe::Command {
-            program: self.substitute(&key, program),
-            arguments: arguments
-                .iter()
-                .map(|word| self.substitute_with_secrets(&key, word))
-                .collect(),
-        })
+        if let Some(http) = &config.http {
+            let (key, before) = (format!("{section}.http"), self.errors.len());
+            match self.substitute(&key, http).parse() {
+                Ok(target) => probes.http = Some(target),
+                Err(reason) if self.errors.len() == before => self.errors.push(format!("{key}: {reason}")),
+                Err(_) => {}
+            }
+        }
+        if let Some([program, arguments @ ..]) = config.command.as_deref() {
+            let key = format!("{section}.command");
+            probes.command.push(self.substitute(&key, program));
+            probes.command.extend(
+                arguments
+                    .iter()
+                    .map(|word| self.substitute_with_secrets(&key, word)),
+            );
+        }
+        probes
     }
 
     fn substitute_port(&mut self, key: &str, text: &str) -> Option<u16> {
@@ -326,17 +306,8 @@ mod tests {
         let file =
             "variables: {p: !TcpPort}\nready: {http: \":@{p}/up\"}\nhealth: {command: [ping, \"@{p}\"]}";
         let e = effective(file, &[("p", "81")]).unwrap();
-        assert_eq!(
-            e.ready_probe,
-            Some(SubstitutedProbe::Http("81/up".parse().unwrap()))
-        );
-        assert_eq!(
-            e.health_probe,
-            Some(SubstitutedProbe::Command {
-                program: "ping".into(),
-                arguments: vec!["81".into()]
-            })
-        );
+        assert_eq!(e.ready.http, "81/up".parse().ok());
+        assert_eq!(e.health.command, ["ping", "81"]);
         assert!(effective(file, &[("p", "x")]).unwrap_err()[0].starts_with("ready.http: "));
     }
 

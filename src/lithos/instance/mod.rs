@@ -17,7 +17,7 @@ use serde_derive::{Deserialize, Serialize};
 use crate::config::container::container_file_path;
 use crate::config::{ConfiguredProcess, ConfiguredProcessKind};
 
-pub use effective::{SubstitutedContainerConfig, SubstitutedProbe, TcpListenerSpec, socket_activation_fds};
+pub use effective::{SubstitutedContainerConfig, SubstitutedProbes, TcpListenerSpec, socket_activation_fds};
 pub use name::{ContainerInstanceName, InstanceNameSuffix, is_component};
 pub use secret_variables::{PlaintextSecrets, SecretVariables, is_secret_id};
 pub use substitute::InstanceTemplateVariables;

@@ -6,17 +6,18 @@ use std::path::Path;
 use common::daemon::http_check::HttpCheckTarget;
 
 use super::SandboxPolicyViolation;
+use crate::config::container::ProbeConfig;
 use crate::config::{ConfiguredProcess, DaemonOrCommandMode, LithosContainerConfig, SandboxConfig};
-use crate::instance::{SubstitutedContainerConfig, SubstitutedProbe};
+use crate::instance::SubstitutedContainerConfig;
 
 /// Validates the liveness check (`health` section) of a container's configuration file. Applies only the
 /// rules that do not depend on the sandbox file.
 pub(super) fn check(container: &LithosContainerConfig) -> Option<SandboxPolicyViolation> {
     let health = container.health.as_ref()?;
     let kinds = [
-        health.tcp.is_some(),
-        health.http.is_some(),
-        health.command.is_some(),
+        health.probe.tcp.is_some(),
+        health.probe.http.is_some(),
+        health.probe.command.is_some(),
         health.file.is_some(),
         health.watchdog,
     ];
@@ -26,7 +27,7 @@ pub(super) fn check(container: &LithosContainerConfig) -> Option<SandboxPolicyVi
             "needs exactly one of tcp, http, command, file and watchdog",
         ));
     }
-    if let Some(violation) = check_probe("health", health.http.as_deref(), health.command.as_deref()) {
+    if let Some(violation) = check_probe("health", &health.probe) {
         return Some(violation);
     }
     if container.kind == DaemonOrCommandMode::Command {
@@ -48,19 +49,20 @@ pub(super) fn check(container: &LithosContainerConfig) -> Option<SandboxPolicyVi
 
 /// Validates the `http` and `command` keys of `section`. A target with template variables is validated after
 /// their substitution.
-pub(super) fn check_probe(
-    section: &str,
-    http: Option<&str>,
-    command: Option<&[String]>,
-) -> Option<SandboxPolicyViolation> {
-    if let Some(target) = http.filter(|target| !target.contains("@{")) {
+pub(super) fn check_probe(section: &str, probe: &ProbeConfig) -> Option<SandboxPolicyViolation> {
+    if let Some(target) = probe.http.as_ref().filter(|target| !target.contains("@{")) {
         let reason = target.parse::<HttpCheckTarget>().err()?;
         return Some(SandboxPolicyViolation::new(format!("{section}.http"), reason));
     }
-    command?.first().is_none_or(String::is_empty).then(|| {
-        let text = "needs a program and its arguments, such as [pg_isready, -q]";
-        SandboxPolicyViolation::new(format!("{section}.command"), text)
-    })
+    probe
+        .command
+        .as_ref()?
+        .first()
+        .is_none_or(String::is_empty)
+        .then(|| {
+            let text = "needs a program and its arguments, such as [pg_isready, -q]";
+            SandboxPolicyViolation::new(format!("{section}.command"), text)
+        })
 }
 
 /// Rejects HTTP checks of a socket that is outside the container's network namespace.
@@ -70,11 +72,11 @@ pub(super) fn check_http_ports(
 ) -> Option<SandboxPolicyViolation> {
     sandbox.bridged_network.as_ref()?;
     let probes = [
-        ("ready.http", &effective.ready_probe),
-        ("health.http", &effective.health_probe),
+        ("ready.http", &effective.ready),
+        ("health.http", &effective.health),
     ];
     probes.into_iter().find_map(|(key, probe)| {
-        let port = probe.as_ref()?.http_port()?;
+        let port = probe.http_port()?;
         let mut listeners = effective.listeners.iter();
         listeners.any(|listener| listener.port == port && listener.socket.external).then(|| {
             let text = format!("port {port} is `external`, so the check cannot reach it; use another port or another kind of check");
@@ -112,12 +114,10 @@ pub fn readiness_warning(
     effective: &SubstitutedContainerConfig,
 ) -> Option<SandboxPolicyViolation> {
     let http_port = effective
-        .ready_probe
-        .as_ref()
-        .and_then(SubstitutedProbe::http_port);
-    let port = effective
-        .ready_port
-        .or(http_port.filter(|port| !is_lithos_owned_port(effective, *port)))?;
+        .ready
+        .http_port()
+        .filter(|port| !is_lithos_owned_port(effective, *port));
+    let port = effective.ready.tcp.or(http_port)?;
     if is_lithos_owned_port(effective, port) {
         return Some(lithos_owned_port_violation("ready.tcp", &port.to_string()));
     }
@@ -136,7 +136,11 @@ pub fn readiness_warning(
 /// on such a port, so the check always passes. Ports are compared as written, without substituting template
 /// variables.
 pub fn declared_readiness_warning(container: &LithosContainerConfig) -> Option<SandboxPolicyViolation> {
-    check_declared_port(container, "ready.tcp", container.ready.as_ref()?.tcp.as_deref()?)
+    check_declared_port(
+        container,
+        "ready.tcp",
+        container.ready.as_ref()?.probe.tcp.as_deref()?,
+    )
 }
 
 /// Returns a violation if the liveness check uses a port from the `tcp-ports` setting. lithos itself listens
@@ -148,7 +152,7 @@ pub(super) fn check_declared_liveness_port(
     check_declared_port(
         container,
         "health.tcp",
-        container.health.as_ref()?.tcp.as_deref()?,
+        container.health.as_ref()?.probe.tcp.as_deref()?,
     )
 }
 
@@ -179,7 +183,8 @@ fn lithos_owned_port_violation(key: &str, port: &str) -> SandboxPolicyViolation 
 /// not running, so a successful connection proves nothing.
 pub(super) fn check_port(effective: &SubstitutedContainerConfig) -> Option<SandboxPolicyViolation> {
     let port = effective
-        .health_port
+        .health
+        .tcp
         .filter(|port| is_lithos_owned_port(effective, *port))?;
     Some(lithos_owned_port_violation("health.tcp", &port.to_string()))
 }
@@ -192,7 +197,7 @@ pub(super) fn check_shared_port(
     entry: &ConfiguredProcess,
     container: &LithosContainerConfig,
 ) -> Option<SandboxPolicyViolation> {
-    let health = container.health.as_ref()?;
+    let health = &container.health.as_ref()?.probe;
     let key = health
         .tcp
         .as_ref()

@@ -103,8 +103,8 @@ pub(super) fn check_name(name: &ContainerInstanceName) -> Option<SandboxPolicyVi
 pub(super) fn check_ready(container: &LithosContainerConfig) -> Option<SandboxPolicyViolation> {
     let ready = container.ready.as_ref()?;
     let kinds = [
-        ready.tcp.is_some() || ready.command.is_some(),
-        ready.http.is_some(),
+        ready.probe.tcp.is_some() || ready.probe.command.is_some(),
+        ready.probe.http.is_some(),
         ready.file.is_some(),
         ready.notify,
     ];
@@ -114,7 +114,7 @@ pub(super) fn check_ready(container: &LithosContainerConfig) -> Option<SandboxPo
             "needs exactly one of tcp, http, command, file and notify; only tcp and command can be combined",
         ));
     }
-    super::health::check_probe("ready", ready.http.as_deref(), ready.command.as_deref())
+    super::health::check_probe("ready", &ready.probe)
 }
 
 /// The environment variables that socket activation sets. A container file that uses socket activation must

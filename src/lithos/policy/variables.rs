@@ -88,37 +88,21 @@ pub fn check_declarations(container: &LithosContainerConfig) -> Vec<SandboxPolic
     for port in container.tcp_ports.keys() {
         check_template("tcp-ports".into(), port);
     }
-    let ready = container
-        .ready
-        .iter()
-        .map(|ready| ("ready", &ready.http, &ready.command));
-    let health = container
-        .health
-        .iter()
-        .map(|health| ("health", &health.http, &health.command));
-    for (section, http, command) in ready.chain(health) {
-        if let Some(target) = http {
-            check_template(format!("{section}.http"), target);
-        }
-        for word in command.iter().flatten() {
+    for (section, probe) in container.probes() {
+        probe
+            .tcp
+            .iter()
+            .for_each(|port| check_template(format!("{section}.tcp"), port));
+        probe
+            .http
+            .iter()
+            .for_each(|target| check_template(format!("{section}.http"), target));
+        for word in probe.command.iter().flatten() {
             check_template(format!("{section}.command"), word);
         }
     }
     if let Some(name) = &container.host_name {
         check_template("host-name".into(), name);
-    }
-    let health_check_ports = [
-        (
-            "ready.tcp",
-            container.ready.as_ref().and_then(|ready| ready.tcp.as_deref()),
-        ),
-        (
-            "health.tcp",
-            container.health.as_ref().and_then(|health| health.tcp.as_deref()),
-        ),
-    ];
-    for (key, port) in health_check_ports {
-        port.iter().for_each(|port| check_template(key.into(), port));
     }
     violations.extend(super::health::check_declared_liveness_port(container));
     let fixed = container.host_name.as_deref().filter(|name| !name.contains("@{"));

@@ -201,7 +201,7 @@ impl NetlinkSocket {
     /// Reads responses until the request with sequence number `last` is acknowledged, or until any request
     /// with a sequence number in `first..=last` fails.
     fn wait_for_ack(&self, first: u32, last: u32) -> Result<(), (io::Error, String)> {
-        let mut buffer = vec![0; RECEIVE_BUFFER_BYTES];
+        let mut buffer = Vec::with_capacity(RECEIVE_BUFFER_BYTES);
         loop {
             for m in messages(self.receive(&mut buffer)?) {
                 // Skip leftover responses to earlier requests.
@@ -222,18 +222,28 @@ impl NetlinkSocket {
         &self,
         parse: impl Fn(&[u8]) -> Option<T>,
     ) -> Result<Option<Vec<T>>, (io::Error, String)> {
-        let mut buffer = vec![0; RECEIVE_BUFFER_BYTES];
+        let mut buffer = Vec::with_capacity(RECEIVE_BUFFER_BYTES);
         let mut dump = NetlinkResponseCollector::new(self.sequence);
         while !dump.add_datagram(self.receive(&mut buffer)?, &parse)? {}
         Ok((!dump.interrupted).then_some(dump.items))
     }
 
-    fn receive<'a>(&self, buffer: &'a mut [u8]) -> Result<&'a [u8], (io::Error, String)> {
+    /// Fills the capacity of `buffer`. Only the received bytes are written, so the rest occupies no memory.
+    fn receive<'a>(&self, buffer: &'a mut Vec<u8>) -> Result<&'a [u8], (io::Error, String)> {
         loop {
-            // SAFETY: the buffer is valid for the given length.
-            let n = unsafe { libc::recv(self.fd.as_raw_fd(), buffer.as_mut_ptr().cast(), buffer.len(), 0) };
+            // SAFETY: the buffer is valid for its capacity.
+            let n = unsafe {
+                libc::recv(
+                    self.fd.as_raw_fd(),
+                    buffer.as_mut_ptr().cast(),
+                    buffer.capacity(),
+                    0,
+                )
+            };
             if n >= 0 {
-                return Ok(buffer.get(..n as usize).unwrap_or_default());
+                // SAFETY: `recv` has initialized `n` bytes, which is at most the capacity.
+                unsafe { buffer.set_len(n as usize) };
+                return Ok(buffer);
             }
             let e = io::Error::last_os_error();
             match e.raw_os_error() {

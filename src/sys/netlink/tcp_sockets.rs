@@ -1,4 +1,4 @@
-//! Lists the TCP connections of a network namespace. See sock_diag(7).
+//! Lists the TCP connections and listeners of a network namespace. See sock_diag(7).
 
 use std::collections::BTreeSet;
 use std::io;
@@ -11,10 +11,14 @@ use super::message::{NetlinkMessageBuilder, attribute, read_u16, read_u32};
 const SOCK_DIAG_BY_FAMILY: u16 = 20;
 /// The attribute that holds a `struct tcp_info`.
 const INET_DIAG_INFO: u16 = 2;
+/// The attribute that holds `IPV6_V6ONLY`.
+const INET_DIAG_SKV6ONLY: u16 = 11;
 /// Size of `struct inet_diag_req_v2`.
 const REQUEST_BYTES: usize = 56;
 /// Size of `struct inet_diag_msg`.
 const RESPONSE_BYTES: usize = 72;
+/// Offset in `struct inet_diag_msg`.
+const INODE: usize = 68;
 
 const TCP_ESTABLISHED: u8 = 1;
 const TCP_SYN_SENT: u8 = 2;
@@ -79,6 +83,13 @@ impl TcpConnection {
     }
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ListeningSocket {
+    pub address: SocketAddr,
+    pub inode: u64,
+    pub is_ipv6_only: bool,
+}
+
 struct TcpSocket {
     is_listener: bool,
     has_local_peer: bool,
@@ -100,8 +111,46 @@ pub fn connections() -> io::Result<Vec<TcpConnection>> {
         .collect())
 }
 
-fn connected_sockets() -> io::Result<Vec<TcpSocket>> {
+/// Returns the listening sockets. The kernel does not visit its table of connections for this request.
+pub(crate) fn listeners() -> io::Result<Vec<ListeningSocket>> {
+    query_sockets(&[TCP_LISTEN], 0, |body| {
+        let ipv6_only = attribute(body.get(RESPONSE_BYTES..)?, INET_DIAG_SKV6ONLY);
+        Some(ListeningSocket {
+            address: SocketAddr::new(
+                parse_ip(body, body.get(8..24)?)?,
+                u16::from_be(read_u16(body, 4)?),
+            ),
+            inode: read_u32(body, INODE)?.into(),
+            is_ipv6_only: ipv6_only == Some(&[1]),
+        })
+    })
+}
+
+/// Lists the sockets that have one of `states`. `extensions` is a mask of the optional attributes.
+fn query_sockets<T>(states: &[u8], extensions: u8, parse: fn(&[u8]) -> Option<T>) -> io::Result<Vec<T>> {
     let mut netlink = NetlinkSocket::open(libc::NETLINK_SOCK_DIAG)?;
+    let state_mask: u32 = states.iter().map(|state| 1 << state).sum();
+    let mut sockets = Vec::new();
+    for family in [libc::AF_INET, libc::AF_INET6] {
+        let mut request = vec![family as u8, libc::IPPROTO_TCP as u8, extensions, 0];
+        request.extend(state_mask.to_ne_bytes());
+        request.resize(REQUEST_BYTES, 0);
+        let flags = (libc::NLM_F_REQUEST | libc::NLM_F_DUMP) as u16;
+        let message = NetlinkMessageBuilder::new(SOCK_DIAG_BY_FAMILY, flags, &request);
+        sockets.extend(netlink.query("list TCP sockets", message, parse)?);
+    }
+    Ok(sockets)
+}
+
+/// Parses an address field of the response `body`, whose first byte is the address family.
+fn parse_ip(body: &[u8], field: &[u8]) -> Option<IpAddr> {
+    Some(match i32::from(*body.first()?) {
+        libc::AF_INET => IpAddr::from(*field.first_chunk::<4>()?),
+        _ => IpAddr::from(*field.first_chunk::<16>()?).to_canonical(),
+    })
+}
+
+fn connected_sockets() -> io::Result<Vec<TcpSocket>> {
     let states = [
         TCP_ESTABLISHED,
         TCP_SYN_SENT,
@@ -110,21 +159,7 @@ fn connected_sockets() -> io::Result<Vec<TcpSocket>> {
         TCP_LAST_ACK,
         TCP_LISTEN,
     ];
-    let state_mask: u32 = states.iter().map(|state| 1 << state).sum();
-    let mut sockets = Vec::new();
-    for family in [libc::AF_INET, libc::AF_INET6] {
-        let mut request = vec![
-            family as u8,
-            libc::IPPROTO_TCP as u8,
-            1 << (INET_DIAG_INFO - 1),
-            0,
-        ];
-        request.extend(state_mask.to_ne_bytes());
-        request.resize(REQUEST_BYTES, 0);
-        let flags = (libc::NLM_F_REQUEST | libc::NLM_F_DUMP) as u16;
-        let message = NetlinkMessageBuilder::new(SOCK_DIAG_BY_FAMILY, flags, &request);
-        sockets.extend(netlink.query("list TCP sockets", message, parse_socket)?);
-    }
+    let mut sockets = query_sockets(&states, 1 << (INET_DIAG_INFO - 1), parse_socket)?;
     let listeners = sockets.iter().filter(|socket| socket.is_listener);
     let ports = BTreeSet::from_iter(listeners.map(|socket| socket.connection.local_port));
     sockets.retain(|socket| !socket.is_listener);
@@ -141,10 +176,6 @@ fn parse_socket(body: &[u8]) -> Option<TcpSocket> {
     let millis = |offset| Some(Duration::from_millis(read_u32(info, offset)?.into()));
     let port = |offset| read_u16(body, offset).map(u16::from_be);
     let (local_address, peer_address) = (body.get(8..24)?, body.get(24..40)?);
-    let peer_ip = match i32::from(*body.first()?) {
-        libc::AF_INET => IpAddr::from(*peer_address.first_chunk::<4>()?),
-        _ => IpAddr::from(*peer_address.first_chunk::<16>()?).to_canonical(),
-    };
     let state = *body.get(1)?;
     let (sent_segments, received_segments) = (read_u32(info, DATA_SEGS_OUT)?, read_u32(info, DATA_SEGS_IN)?);
     Some(TcpSocket {
@@ -153,7 +184,7 @@ fn parse_socket(body: &[u8]) -> Option<TcpSocket> {
         connection: TcpConnection {
             direction: TcpDirection::Outgoing,
             local_port: port(4)?,
-            peer: SocketAddr::new(peer_ip, port(6)?),
+            peer: SocketAddr::new(parse_ip(body, peer_address)?, port(6)?),
             is_open: state == TCP_ESTABLISHED,
             activity: TcpActivity {
                 since_received: millis(LAST_DATA_RECV)?,

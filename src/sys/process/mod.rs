@@ -29,7 +29,7 @@ pub mod spawn;
 mod vfork;
 
 use crate::pidfd;
-pub use crate::wait::{ChildWaitOptions, ChildWaitStatus, wait, wait_or_kill};
+pub use crate::wait::{ChildWaitOptions, ChildWaitStatus, wait};
 pub(super) use dispositions::{change_mask, set_default_action, set_mask};
 pub use dispositions::{ignored_signals, reset_signals};
 pub use exec_plan::{ExecPlan, ExecPlanError, continues_path_search};

@@ -17,16 +17,15 @@ use sys::netlink::CidrAddress;
 use sys::process::signal_by_name;
 
 use crate::config::{self, LithosContainerConfig, LithosMasterConfig, SandboxConfig};
+use crate::instance::TcpListenerSpec;
 use crate::instance::host_name::default_host_name;
-use crate::instance::{SubstitutedContainerConfig, SubstitutedProbe, TcpListenerSpec};
+use crate::knot::planning::checks;
 use crate::knot::planning::hosts;
 use crate::knot::planning::inputs::ContainerSpecInputs;
 use crate::knot::planning::spec::*;
 use crate::knot::planning::timezone::TimeZoneMechanism;
 use crate::knot::planning::volumes::{VolumePlan, disk_io_limits, has_private_shm, shared_memory};
 use crate::knot::setup::sysctl::ContainerHostnameAndSysctls;
-use crate::knot::supervision::health::checks::LivenessCheckSpec;
-use crate::knot::supervision::health::probe::ServiceProbe;
 use crate::network::BridgeAttachmentSettings;
 use crate::policy;
 
@@ -325,24 +324,6 @@ fn supervision(
     ids: &ContainerUidGidSettings,
 ) -> Result<ProcessSupervisionSpec, String> {
     let container = s.container;
-    let port = s.values.health_port.map(|port| probe_address(s, port));
-    let probe = |select: fn(&SubstitutedContainerConfig) -> Option<&SubstitutedProbe>| {
-        Some(service_probe(
-            s,
-            select(s.values)?,
-            select(s.loggable_values)?,
-            process,
-            ids,
-        ))
-    };
-    let health = container.health.as_ref().map(|keys| {
-        LivenessCheckSpec::from_config(
-            keys,
-            port,
-            probe(|values| values.health_probe.as_ref()),
-            (ids.uid, ids.gid),
-        )
-    });
     Ok(ProcessSupervisionSpec {
         stop_signal: signal_by_name(container.stop_signal()).ok_or_else(|| {
             format!(
@@ -360,81 +341,7 @@ fn supervision(
         restart_in_place: container.restart_process_only,
         restart_timeout: Duration::from_millis(container.restart_timeout),
         normal_exit_codes: container.normal_exit_codes.iter().copied().collect(),
-        ready: readiness_check(s, probe(|values| values.ready_probe.as_ref()))?,
-        health: health.transpose()?,
+        ready: checks::readiness_check(s, process, ids),
+        health: checks::liveness_check(s, process, ids),
     })
-}
-
-/// Returns the address at which health checks connect to the service's `port`: the container's own IP address
-/// if it has one, and localhost otherwise.
-fn probe_address(s: &ContainerSpecInputs<'_>, port: u16) -> SocketAddr {
-    SocketAddr::new(s.address.unwrap_or(Ipv4Addr::LOCALHOST.into()), port)
-}
-
-fn service_probe(
-    s: &ContainerSpecInputs<'_>,
-    probe: &SubstitutedProbe,
-    loggable: &SubstitutedProbe,
-    service: &ContainerProcessSpec,
-    ids: &ContainerUidGidSettings,
-) -> ServiceProbe {
-    match probe {
-        SubstitutedProbe::Http(target) => ServiceProbe::Http {
-            address: probe_address(s, target.port),
-            target: target.clone(),
-            ids: (ids.uid, ids.gid),
-        },
-        SubstitutedProbe::Command { program, arguments } => {
-            let process = ContainerProcessSpec {
-                program: program.clone(),
-                arguments: arguments.clone(),
-                loggable_arguments: loggable.arguments().to_vec(),
-                is_pid1: false,
-                covers_init_descriptors: false,
-                pid_variables: Vec::new(),
-                output: None,
-                ..service.clone()
-            };
-            ServiceProbe::Command(Box::new(process), ids.clone())
-        }
-    }
-}
-
-fn readiness_check(
-    s: &ContainerSpecInputs<'_>,
-    probe: Option<ServiceProbe>,
-) -> Result<Option<ReadinessCheckSpec>, String> {
-    let Some(ready) = &s.container.ready else {
-        return Ok(None);
-    };
-    let condition = match (s.values.ready_port, probe, &ready.file, ready.notify) {
-        (Some(port), None, None, false) => ReadinessCondition::Tcp(probe_address(s, port)),
-        (_, Some(probe), None, false) => ReadinessCondition::Service(probe),
-        (None, None, Some(file), false) => ReadinessCondition::File(file.clone()),
-        (None, None, None, true) => ReadinessCondition::Notify,
-        _ => return Err("ready: needs exactly one of tcp, http, command, file and notify".into()),
-    };
-    let own_port = s
-        .values
-        .ready_port
-        .filter(|port| !policy::is_lithos_owned_port(s.values, *port));
-    let required_listener = match condition {
-        ReadinessCondition::Tcp(_) if own_port.is_none() => return Ok(None),
-        ReadinessCondition::Service(_) => own_port.map(|port| probe_address(s, port)),
-        _ => None,
-    };
-    let ids = policy::effective_ids(s.sandbox, s.container)
-        .ok_or("user-id: is not set; set it in the container file, or set `default-user` in the sandbox")?;
-    // The liveness check is often the same check, and only it has a timeout for one run.
-    let declared_timeout_secs = s.container.health.as_ref().map_or(0, |health| health.timeout);
-    Ok(Some(ReadinessCheckSpec {
-        required_listener,
-        probe_timeout: ReadinessCheckSpec::MIN_PROBE_TIMEOUT
-            .max(Duration::from_secs(declared_timeout_secs.into())),
-        ..ReadinessCheckSpec::new(
-            condition,
-            (ids.uid, ids.gid),
-            Duration::from_millis(ready.timeout),
-        )
-    }))
 }

@@ -23,7 +23,7 @@ use crate::image::trust::ImageVerificationMode;
 use crate::instance::origin::ContainerConfigFingerprints;
 use crate::instance::{
     ContainerInstanceConfig, ContainerInstanceName, InstanceTemplateVariables, PlaintextSecrets,
-    SecretVariables, SubstitutedContainerConfig, SubstitutedProbe,
+    SecretVariables, SubstitutedContainerConfig,
 };
 use crate::knot::planning::account::ContainerUserAccount;
 use crate::knot::planning::compose::{PRIVATE_IMAGE_DIR, compose};
@@ -120,8 +120,8 @@ impl LoadedContainerConfig {
             values.environ.extend(self.instance.environ.clone());
         }
         values.arguments.extend_from_slice(arguments);
-        for probe in [&mut values.ready_probe, &mut values.health_probe] {
-            if let (Some(SubstitutedProbe::Http(target)), Some(domain)) = (probe, self.public_domain()) {
+        for target in values.ready.http.iter_mut().chain(&mut values.health.http) {
+            if let Some(domain) = self.public_domain() {
                 target.set_domain(domain);
             }
         }

@@ -1,6 +1,7 @@
 //! Computes a container's spec from its configuration files, without creating anything.
 
 pub mod account;
+pub mod checks;
 pub mod compose;
 pub mod hosts;
 pub mod inputs;

@@ -4,12 +4,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use common::container::MountPlan;
-use common::daemon::page_request::PageUrl;
+use common::probe::Probe;
 use sys::capability::CapabilitySet;
 use sys::cgroup::CgroupLimits;
 use sys::listen;
@@ -18,13 +18,11 @@ use sys::process::name_of_signal;
 
 use crate::config::IoRateLimits;
 use crate::config::container::CheckoutConfig;
-use crate::config::processes::StartCheckConfig;
 use crate::knot::message::RunningContainerStatusRecord;
+use crate::knot::planning::checks::{LivenessCheckSpec, LivenessMethod, ReadinessCheckSpec, ServiceProbe};
 use crate::knot::planning::hosts::ContainerDnsSpec;
 use crate::knot::planning::private_volume::PrivateVolume;
 use crate::knot::setup::sysctl::ContainerHostnameAndSysctls;
-use crate::knot::supervision::health::checks::{LivenessCheckSpec, LivenessProbe};
-use crate::knot::supervision::health::probe::ServiceProbe;
 use crate::network::BridgeAttachmentSettings;
 use crate::policy::EffectiveRlimit;
 
@@ -286,7 +284,19 @@ impl ProcessSupervisionSpec {
     /// Returns the maximum interval between `WATCHDOG=1` messages, if the liveness check is a watchdog.
     pub fn watchdog(&self) -> Option<Duration> {
         let health = self.health.as_ref()?;
-        (health.probe == LivenessProbe::Watchdog).then_some(health.interval)
+        (health.method == LivenessMethod::Watchdog).then_some(health.interval)
+    }
+
+    /// Returns the probes of both health checks.
+    pub fn probes_mut(&mut self) -> impl Iterator<Item = &mut ServiceProbe> {
+        let liveness = match self.health.as_mut().map(|health| &mut health.method) {
+            Some(LivenessMethod::Probe(probe)) => Some(probe),
+            _ => None,
+        };
+        self.ready
+            .iter_mut()
+            .flat_map(|ready| &mut ready.probes)
+            .chain(liveness)
     }
 
     /// Returns the state that is written to disk for `lithos_tree` when the container starts, such as its
@@ -301,109 +311,13 @@ impl ProcessSupervisionSpec {
     }
 }
 
-/// The readiness check of a container's process.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ReadinessCheckSpec {
-    /// The condition that marks the process as ready.
-    pub condition: ReadinessCondition,
-    /// An address on which the process must listen before a command probe runs.
-    pub required_listener: Option<SocketAddr>,
-    /// User and group ID of the process inside the container.
-    pub ids: (u32, u32),
-    /// Time after which a process that is not ready counts as failed, until it becomes ready.
-    pub timeout: Duration,
-    /// The time allowed for one HTTP or command probe.
-    pub probe_timeout: Duration,
-    pub start_check: StartCheckSpec,
-}
-
-/// The parts of a readiness check that come from `start-check` in the processes file.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct StartCheckSpec {
-    /// Whether the timeout counts only while the process responds.
-    pub awaits_response: bool,
-    /// Whether a failed condition counts as no response.
-    pub awaits_success: bool,
-    pub address: Option<SocketAddr>,
-    /// The pages that must work at `address` after the condition holds.
-    pub pages: Vec<PageUrl>,
-    /// The `pages` that had a 2xx status before the release.
-    pub served_pages: Vec<PageUrl>,
-    /// Whether the `pages` only have to respond.
-    pub accepts_any_status: bool,
-}
-
-impl ReadinessCheckSpec {
-    /// The first request to an application is often slow.
-    pub const MIN_PROBE_TIMEOUT: Duration = Duration::from_secs(10);
-    /// The `timeout` of a service that has no check apart from the pages of its `start-check`.
-    const PAGES_TIMEOUT: Duration = Duration::from_secs(60);
-
-    pub fn new(condition: ReadinessCondition, ids: (u32, u32), timeout: Duration) -> ReadinessCheckSpec {
-        ReadinessCheckSpec {
-            condition,
-            required_listener: None,
-            ids,
-            timeout,
-            probe_timeout: Self::MIN_PROBE_TIMEOUT,
-            start_check: StartCheckSpec::default(),
-        }
-    }
-}
-
-/// The condition under which a process counts as ready.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ReadinessCondition {
-    /// The process accepts TCP connections on this address, which is either loopback or the container's own.
-    Tcp(SocketAddr),
-    /// The process passes an HTTP or command probe.
-    Service(ServiceProbe),
-    /// The process has created this file.
-    File(PathBuf),
-    /// The process has sent `READY=1`. See sd_notify(3).
-    Notify,
-    /// The process runs.
-    Running,
-}
-
 impl ContainerSpec {
-    /// `own_address` is `None` in the host's network.
-    pub fn add_start_check(&mut self, check: &StartCheckConfig, own_address: Option<IpAddr>) {
-        let ProcessSupervisionSpec { ready, health, .. } = &mut self.supervision;
-        let ids = (self.ids.uid, self.ids.gid);
-        if ready.is_none() && !check.urls.is_empty() {
-            let timeout = ReadinessCheckSpec::PAGES_TIMEOUT;
-            *ready = Some(ReadinessCheckSpec::new(ReadinessCondition::Running, ids, timeout));
-        }
-        let Some(ready) = ready else { return };
-        let ip = own_address.unwrap_or(Ipv4Addr::LOCALHOST.into());
-        let parse = |urls: &[String]| urls.iter().filter_map(|url| PageUrl::parse(url)).collect();
-        ready.start_check = StartCheckSpec {
-            awaits_response: check.await_response,
-            awaits_success: check.await_success,
-            address: check.port.map(|port| SocketAddr::new(ip, port)),
-            pages: parse(&check.urls),
-            served_pages: parse(&check.served_urls),
-            accepts_any_status: check.any_status,
-        };
-        // Nothing declares a timeout for the probe, and an abandoned request may still be migrating the data.
-        if check.await_response && health.is_none() {
-            ready.probe_timeout = ready.probe_timeout.max(ready.timeout);
-        }
-    }
-
     /// Sets environment variables for the main process and for the commands of its health checks.
     pub fn set_environment(&mut self, variables: Vec<(String, String)>) {
-        let ProcessSupervisionSpec { ready, health, .. } = &mut self.supervision;
-        if let Some(ReadinessCondition::Service(ServiceProbe::Command(process, _))) =
-            ready.as_mut().map(|ready| &mut ready.condition)
-        {
-            process.set_environment(variables.clone());
-        }
-        if let Some(LivenessProbe::Service(ServiceProbe::Command(process, _), _)) =
-            health.as_mut().map(|health| &mut health.probe)
-        {
-            process.set_environment(variables.clone());
+        for probe in self.supervision.probes_mut() {
+            if let Probe::Command(command) = probe {
+                command.process.set_environment(variables.clone());
+            }
         }
         self.process.set_environment(variables);
     }
@@ -612,14 +526,7 @@ impl fmt::Display for ProcessSupervisionSpec {
             writeln!(f, "restart in place, at most every {:?}", self.restart_timeout)?;
         }
         if let Some(ready) = &self.ready {
-            match &ready.condition {
-                ReadinessCondition::Service(probe) => write!(f, "ready {probe}")?,
-                condition => write!(f, "ready {condition:?}")?,
-            }
-            if let Some(address) = ready.required_listener {
-                write!(f, " tcp={address}")?;
-            }
-            writeln!(f, " timeout={:?}", ready.timeout)?;
+            writeln!(f, "ready {ready}")?;
         }
         if let Some(health) = &self.health {
             writeln!(f, "health {health}")?;

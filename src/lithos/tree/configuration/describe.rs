@@ -9,7 +9,7 @@ use common::daemon::page_request::PageUrl;
 use crate::config::processes::StartCheckConfig;
 use crate::config::sandbox::output_log_name;
 use crate::config::{ConfiguredProcess, LithosContainerConfig, SandboxConfig};
-use crate::instance::{self, ContainerInstanceName, SubstitutedContainerConfig, SubstitutedProbe};
+use crate::instance::{self, ContainerInstanceName, SubstitutedContainerConfig};
 use crate::policy::{self, BridgeAddress};
 use crate::tree::lifecycle::{
     DesiredContainerInstance, HostListenSocketSpec, OutputLogFile, RestartBackoffPolicy,
@@ -30,12 +30,10 @@ pub fn describe_instance(
     let backoff = &container.restart_backoff;
     // In the host network, another instance that shares the socket may respond to an HTTP check.
     let http_port = effective
-        .ready_probe
-        .as_ref()
-        .and_then(SubstitutedProbe::http_port);
-    let port = effective
-        .ready_port
-        .or(http_port.filter(|_| sandbox.bridged_network.is_none()));
+        .ready
+        .http_port()
+        .filter(|_| sandbox.bridged_network.is_none());
+    let port = effective.ready.tcp.or(http_port);
     let is_lithos_port = port.is_some_and(|port| policy::is_lithos_owned_port(&effective, port));
     Ok(DesiredContainerInstance {
         name: name.to_string(),

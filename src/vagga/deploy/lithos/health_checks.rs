@@ -4,13 +4,12 @@
 use std::time::Duration;
 
 use common::lithos_config::ConfiguredProcessKind;
-use common::lithos_config::container::{LivenessCheckConfig, ReadinessCheckConfig};
+use common::lithos_config::container::{LivenessCheckConfig, ProbeConfig, ReadinessCheckConfig};
 use common::service::{ServiceHealthcheckConfig, ServiceLivenessCheck, ServiceReadinessCheck, ServiceSpec};
 use vagga_base::failure::VaggaError;
 use vagga_project::config::command::ServiceGroupConfig;
 use vagga_project::storage::ContainerImage;
 use vagga_run::planning::service_defaults;
-use vagga_run::supervision::healthcheck::HealthcheckSchedule;
 
 use super::processes::LithosExportableCommand;
 use super::translate::{ResolvedProcess, escape_variable_syntax, parse_address};
@@ -53,7 +52,7 @@ pub fn readiness_check(
     healthcheck: Option<&ServiceHealthcheckConfig>,
     port: Option<u16>,
 ) -> Box<ServiceReadinessCheck> {
-    let startup_time = healthcheck.map(|check| HealthcheckSchedule::new(check).max_startup_time());
+    let startup_time = healthcheck.map(ServiceHealthcheckConfig::max_startup_time);
     Box::new(ServiceReadinessCheck {
         timeout: startup_time
             .unwrap_or_default()
@@ -73,18 +72,16 @@ pub fn ready(
     note: &mut impl FnMut(&str),
 ) -> Option<ReadinessCheckConfig> {
     let check = ReadinessCheckConfig {
-        tcp: tcp_port(ready.tcp.as_deref()),
-        http: ready.http.as_deref().map(http_target),
-        command: command(&process.ready_argv),
+        probe: probe(&ready.tcp, &ready.http, &process.ready_argv),
         file: ready.file.clone(),
         notify: false,
         timeout: whole_seconds(ready.timeout) * 1000,
     };
-    if check.tcp.is_none() && check.http.is_none() && check.command.is_none() && check.file.is_none() {
+    if check.probe == ProbeConfig::default() && check.file.is_none() {
         note("the `ready` command is not exported; use a `tcp` or `http` check, or deploy with --on");
         return None;
     }
-    Some(check).filter(|check| is_conclusive("ready", &check.tcp, process, note))
+    Some(check).filter(|check| is_conclusive("ready", &check.probe.tcp, process, note))
 }
 
 /// Returns the key `health` of the container file.
@@ -94,9 +91,7 @@ pub fn health(
     note: &mut impl FnMut(&str),
 ) -> Option<LivenessCheckConfig> {
     let check = LivenessCheckConfig {
-        tcp: tcp_port(health.tcp.as_deref()),
-        http: health.http.as_deref().map(http_target),
-        command: command(&process.health_argv),
+        probe: probe(&health.tcp, &health.http, &process.health_argv),
         interval: whole_seconds(health.interval.min(MAX_HEALTH_PERIOD)) as u32,
         timeout: whole_seconds(health.timeout.min(MAX_HEALTH_PERIOD)) as u32,
         failures: health.failures.min(MAX_HEALTH_FAILURES),
@@ -104,8 +99,8 @@ pub fn health(
         ..LivenessCheckConfig::default()
     };
     // A process that is not a daemon has no `health_argv`.
-    let has_probe = check.tcp.is_some() || check.http.is_some() || check.command.is_some();
-    Some(check).filter(|check| has_probe && is_conclusive("health", &check.tcp, process, note))
+    let has_probe = check.probe != ProbeConfig::default();
+    Some(check).filter(|check| has_probe && is_conclusive("health", &check.probe.tcp, process, note))
 }
 
 /// Returns whether a connection to the port `tcp` depends on the process.
@@ -134,13 +129,13 @@ fn tcp_port(address: Option<&str>) -> Option<String> {
     Some(parse_address(address?)?.1.to_string())
 }
 
-fn http_target(target: &str) -> String {
-    escape_variable_syntax(target.trim_start_matches(':'))
-}
-
-fn command(argv: &[String]) -> Option<Vec<String>> {
-    if argv.is_empty() {
-        return None;
+fn probe(tcp: &Option<String>, http: &Option<String>, argv: &[String]) -> ProbeConfig {
+    let command = Vec::from_iter(argv.iter().map(|word| escape_variable_syntax(word)));
+    ProbeConfig {
+        tcp: tcp_port(tcp.as_deref()),
+        http: http
+            .as_ref()
+            .map(|target| escape_variable_syntax(target.trim_start_matches(':'))),
+        command: Some(command).filter(|command| !command.is_empty()),
     }
-    Some(argv.iter().map(|word| escape_variable_syntax(word)).collect())
 }

@@ -10,7 +10,6 @@
 use common::application::process::UnhealthyAction;
 use common::service::{ServiceHealthcheckConfig, ServiceReadinessCheck};
 use vagga_run::planning::service_defaults;
-use vagga_run::supervision::healthcheck::HealthcheckSchedule;
 
 use super::ports;
 use super::process::PlannedReleaseProcess;
@@ -62,8 +61,7 @@ pub fn assign(service: &mut PlannedReleaseProcess, context: &DeploymentContext) 
 }
 
 fn assign_liveness_check(service: &mut PlannedReleaseProcess, check: &ServiceHealthcheckConfig) {
-    let liveness = HealthcheckSchedule::new(check).liveness_check(check.command.clone());
-    service.info.checks.health = Some(Box::new(liveness));
+    service.info.checks.health = Some(Box::new(check.liveness_check()));
     let has_data = service.is_known_database() || service.release.is_replicated;
     service.release.on_unhealthy = Some(if has_data {
         UnhealthyAction::Report

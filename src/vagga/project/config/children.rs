@@ -1,10 +1,9 @@
 //! Validates the keys that relate the services of a `!Supervise` group to each other, such as `after` and
 //! `ready`. The checks do no I/O or name resolution.
 
-use std::net::{IpAddr, SocketAddr};
-
 use common::daemon::http_check::HttpCheckTarget;
 use common::lithos_config::rlimits::RESOURCES;
+use common::probe::ServicePort;
 use common::service::{
     CommandScriptOrArgv, Pid1Mode, ServiceReadinessCheck, ServiceRestartPolicy, ServiceSpec,
 };
@@ -165,23 +164,9 @@ fn validate_check_target(tcp: Option<&str>, http: Option<&str>) -> Option<String
         return Some(format!("`http`: {reason}"));
     }
     let tcp = tcp?;
-    tcp_addresses(tcp, None)
+    ServicePort::parse(tcp)
         .is_none()
         .then(|| format!("`tcp` must be a port or an address such as 127.0.0.1:80, not {tcp:?}"))
-}
-
-/// Parses the `tcp` value of a readiness check into the addresses to probe. Returns `None` if the value is
-/// invalid.
-///
-/// A bare port expands to both loopback addresses and `service_ip`.
-pub fn tcp_addresses(text: &str, service_ip: Option<IpAddr>) -> Option<Vec<SocketAddr>> {
-    if let Ok(port) = text.parse::<u16>() {
-        let loopback = ["127.0.0.1", "::1"].iter().filter_map(|a| a.parse().ok());
-        let all = loopback.chain(service_ip).map(|ip| SocketAddr::new(ip, port));
-        return (port > 0).then(|| all.collect());
-    }
-    let address: SocketAddr = text.parse().ok()?;
-    (address.port() > 0).then(|| vec![address])
 }
 
 #[cfg(test)]
@@ -260,17 +245,5 @@ mod tests {
             ["b.after: services have a circular dependency: b -> c -> b"]
         );
         assert!(error_messages(&child("a", "after: [a]"))[0].ends_with("a -> a"));
-    }
-
-    #[test]
-    fn expands_bare_port_and_rejects_invalid_addresses() {
-        let service_ip = "172.23.0.5".parse().ok();
-        let all = tcp_addresses("80", service_ip).unwrap();
-        let all: Vec<String> = all.iter().map(ToString::to_string).collect();
-        assert_eq!(all, ["127.0.0.1:80", "[::1]:80", "172.23.0.5:80"]);
-        assert_eq!(tcp_addresses("10.0.0.1:1", service_ip).unwrap().len(), 1);
-        for bad in ["0", "x", "1.2.3.4", "1.2.3.4:0", "65536", "", "a:1"] {
-            assert_eq!(tcp_addresses(bad, None), None, "{bad}");
-        }
     }
 }

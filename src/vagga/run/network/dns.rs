@@ -2,13 +2,11 @@
 
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr};
-use std::path::Path;
 
 use common::dns::resolv_conf::{
     RESOLVED_PROXY, RESOLVED_STUB, RESOLVED_UPSTREAM_CONF, ResolverOverrides, servers,
 };
-use sys::listeners::{self, ListenerOwnerCheckResult};
-use sys::proc::ProcfsReader;
+use sys::listeners;
 
 use super::steps::HOST_ADDRESS;
 
@@ -71,9 +69,7 @@ fn detect_strategy(text: &str) -> ServiceDnsStrategy {
 
 /// Returns `true` if a process listens on port 53 of `RESOLVED_PROXY`.
 fn has_proxy() -> bool {
-    let find_listener = |mut proc| listeners::listener_owner(&mut proc, &(RESOLVED_PROXY, 53).into(), &[]);
-    let holder = ProcfsReader::open(Path::new("/proc")).and_then(find_listener);
-    holder.is_ok_and(|holder| holder != ListenerOwnerCheckResult::NoListener)
+    listeners::list().is_ok_and(|all| !listeners::receivers(&all, (RESOLVED_PROXY, 53).into()).is_empty())
 }
 
 /// Chooses the DNS strategy from `text`, the contents of the host's `resolv.conf`.

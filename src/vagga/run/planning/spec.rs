@@ -277,7 +277,7 @@ impl InvocationWideSettings<'_> {
                 .map(socket::listen)
                 .transpose()?,
             isolate_network: self.globals.isolate_network || common.isolate_network,
-            probe: ServiceProbes::new(checks, network.as_ref(), &container.default_shell)?,
+            probe: ServiceProbes::new(checks, &container.default_shell)?,
             pid1: *pid1mode,
             grace: DEFAULT_GRACE_PERIOD,
             service: Default::default(),

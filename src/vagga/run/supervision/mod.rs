@@ -5,18 +5,15 @@
 //! and [`pid1`] in the init process.
 
 pub mod background;
-mod check_output;
 pub mod container_exec;
 pub mod control;
 pub mod control_socket;
 mod deletion_watch;
 mod file_wait;
 pub mod group;
-pub mod healthcheck;
 pub mod init_channel;
 pub mod launcher;
 pub mod line_prefix;
-mod liveness;
 pub mod log;
 mod log_files;
 mod output;

@@ -8,11 +8,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr, TcpStream, UdpSocket};
-use std::path::Path;
 
 use cluster::PORT_CHECK_PAYLOAD;
 use serde_derive::{Deserialize, Serialize};
-use sys::proc::ProcfsReader;
 use sys::{connect, listeners, udp_capture};
 
 use super::{NodePort, TransportProtocol};
@@ -79,15 +77,11 @@ impl PortProbe {
             report: PortProbeReport::default(),
         };
         probe.sender.set_nonblocking(true)?;
-        let proc = ProcfsReader::open(Path::new("/proc"))?;
+        let sockets = listeners::list()?;
         let is_behind_proxy = CaddyListener::load().is_ok_and(CaddyListener::is_behind_proxy);
         let needed = NodePort::all().filter(|port| !(is_behind_proxy && port.is_public()));
         for NodePort { number, .. } in needed.filter(|port| port.protocol == TransportProtocol::Tcp) {
-            let bound = listeners::addresses_on_port(&proc, number)?;
-            if bound
-                .iter()
-                .any(|bound| bound.ip() == local || bound.ip().is_unspecified())
-            {
+            if !listeners::receivers(&sockets, SocketAddr::new(local, number)).is_empty() {
                 probe.report.listening.insert(number);
             }
             probe

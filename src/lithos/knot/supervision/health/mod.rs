@@ -1,13 +1,10 @@
 //! Health checks of a service: the readiness check, followed by the liveness check.
 
 mod check_reports;
-pub mod checks;
-mod command_probe;
-pub mod listen_address;
 pub mod liveness;
 mod page_check;
-pub mod probe;
-pub mod readiness;
+mod probe;
+mod readiness;
 mod response_check;
 pub mod sd_notify;
 
@@ -16,17 +13,16 @@ use std::io;
 use std::os::fd::BorrowedFd;
 use std::time::{Duration, Instant};
 
-use common::daemon::ready_notification;
+use common::probe::Probe;
+use lifecycle::health::Health;
 use sys::poll::FdPollCondition;
 use sys::process::ChildWaitStatus;
 
 use crate::knot::message::FailingCheck;
-use crate::knot::planning::spec::{ContainerProcessSpec, ProcessSupervisionSpec, ReadinessCondition};
+use crate::knot::planning::spec::{ContainerProcessSpec, ProcessSupervisionSpec};
 use crate::knot::supervision::health::check_reports::CheckReporter;
-use crate::knot::supervision::health::checks::LivenessProbe;
 use crate::knot::supervision::health::liveness::{LivenessChecker, LivenessProblem};
-use crate::knot::supervision::health::probe::ServiceProbe;
-use crate::knot::supervision::health::readiness::{ReadinessChecker, ReadinessPollResult};
+use crate::knot::supervision::health::readiness::ReadinessChecker;
 use crate::knot::supervision::health::response_check::ResponseCheck;
 use crate::knot::supervision::health::sd_notify::{SdNotifyBatch, SdNotifySocket};
 
@@ -48,10 +44,8 @@ pub enum HealthCheckEvent {
 pub struct ServiceHealthMonitor {
     config: ProcessSupervisionSpec,
     notify_socket: Option<SdNotifySocket>,
-    /// Inodes of the sockets that were already listening on the readiness check's port before the service
-    /// started. They cannot belong to the service.
-    preexisting_sockets: Vec<u64>,
-    readiness: ReadinessChecker,
+    /// `None` once the service is ready.
+    readiness: Option<ReadinessChecker>,
     liveness: Option<LivenessChecker>,
     /// Runs while the service is reported as unhealthy.
     response: Option<ResponseCheck>,
@@ -66,26 +60,21 @@ impl ServiceHealthMonitor {
     ///
     /// Fails if that socket cannot be created.
     pub fn new(config: &ProcessSupervisionSpec, name: &str) -> io::Result<ServiceHealthMonitor> {
-        let notifies = matches!(&config.ready, Some(ready) if ready.condition == ReadinessCondition::Notify);
+        let notifies = config
+            .ready
+            .as_ref()
+            .is_some_and(|ready| ready.awaits_notification);
         let needs_socket = notifies || config.watchdog().is_some();
+        let mut config = config.clone();
+        config.probes_mut().for_each(Probe::exclude_existing_listeners);
         Ok(ServiceHealthMonitor {
-            config: config.clone(),
+            config,
             notify_socket: if needs_socket {
                 Some(SdNotifySocket::listen(name)?)
             } else {
                 None
             },
-            preexisting_sockets: match config.ready.as_ref().map(|ready| &ready.condition) {
-                Some(ReadinessCondition::Tcp(address)) => foreign_sockets_on_port(address.port()),
-                Some(ReadinessCondition::Service(ServiceProbe::Http { address, .. })) => {
-                    foreign_sockets_on_port(address.port())
-                }
-                _ => {
-                    let address = config.ready.as_ref().and_then(|ready| ready.required_listener);
-                    address.map_or_else(Vec::new, |address| foreign_sockets_on_port(address.port()))
-                }
-            },
-            readiness: ReadinessChecker::default(),
+            readiness: None,
             liveness: None,
             response: None,
             reporter: CheckReporter::new(Instant::now()),
@@ -115,7 +104,11 @@ impl ServiceHealthMonitor {
     /// Starts the checks once the process is running. Returns `true` if there is no readiness check, so that
     /// the process is ready immediately.
     pub fn start(&mut self, now: Instant) -> bool {
-        self.readiness = ReadinessChecker::start(self.config.ready.as_ref(), &self.preexisting_sockets, now);
+        self.readiness = self
+            .config
+            .ready
+            .as_ref()
+            .map(|spec| ReadinessChecker::start(spec, now));
         let has_no_readiness_check = self.config.ready.is_none();
         if has_no_readiness_check {
             self.start_liveness_check(now);
@@ -130,27 +123,24 @@ impl ServiceHealthMonitor {
 
     /// Returns the events that the probes in progress are waiting for. After a readiness timeout, both checks run.
     pub fn poll_conditions(&self) -> impl Iterator<Item = FdPollCondition<'_>> {
-        let readiness = self.readiness.poll_condition();
-        let liveness = self
-            .liveness
-            .as_ref()
-            .and_then(|liveness| match &liveness.runner {
-                Some(runner) => runner.poll_condition(),
-                None => liveness.connecting().map(FdPollCondition::Connected),
-            });
-        let response = self.response.as_ref().and_then(ResponseCheck::poll_condition);
-        readiness.into_iter().chain(liveness).chain(response)
+        let readiness = self.readiness.as_ref().and_then(ReadinessChecker::poll_condition);
+        let liveness = self.liveness.iter().flat_map(|liveness| &liveness.runner);
+        let runners = liveness.chain(self.response.iter().map(|response| &response.runner));
+        runners
+            .filter_map(|runner| runner.poll_condition())
+            .chain(readiness)
     }
 
     /// Handles the exit of a child of the init process, which may be the command of a check.
     pub fn on_child_exit(&mut self, pid: i32, status: ChildWaitStatus) {
-        let liveness = self
-            .liveness
-            .as_mut()
-            .and_then(|liveness| liveness.runner.as_mut());
-        for runner in self.readiness.runner.iter_mut().chain(liveness) {
-            runner.on_child_exit(pid, status);
-        }
+        let readiness = self
+            .readiness
+            .iter_mut()
+            .flat_map(|readiness| &mut readiness.runners);
+        let liveness = self.liveness.iter_mut().flat_map(|liveness| &mut liveness.runner);
+        readiness
+            .chain(liveness)
+            .for_each(|runner| runner.on_child_exit(pid, status));
     }
 
     /// Returns whether the service has been reported as unhealthy, and has not recovered.
@@ -160,31 +150,30 @@ impl ServiceHealthMonitor {
 
     /// Returns whether the service has yet to pass its readiness check.
     pub fn is_starting(&self) -> bool {
-        self.readiness.is_pending()
+        self.readiness.is_some()
     }
 
     /// Returns the reason for the latest failure of a `tcp`, `http` or `command` readiness check.
     pub fn readiness_failure(&self) -> Option<&str> {
-        self.readiness.failure_reason.as_deref()
+        self.readiness.as_ref()?.failure_reason.as_deref()
     }
 
     /// Returns the time at which `poll` must be called next.
     pub fn deadline(&self) -> Option<Instant> {
         let health = self.liveness.as_ref().map(LivenessChecker::deadline);
         let response = self.response.as_ref().map(ResponseCheck::deadline);
-        self.readiness
-            .deadline()
-            .into_iter()
-            .chain(health)
-            .chain(response)
-            .min()
+        let readiness = self.readiness.as_ref().and_then(ReadinessChecker::deadline);
+        [readiness, health, response].into_iter().flatten().min()
     }
 
     /// Keeps a freeze, which began at some time after `since`, from counting against the service.
     pub fn resume_after_freeze(&mut self, since: Instant, now: Instant) {
         self.readiness
-            .postpone_timeout(now.saturating_duration_since(since));
-        self.liveness.iter_mut().for_each(|liveness| liveness.reset(now));
+            .iter_mut()
+            .for_each(|readiness| readiness.check.resume(since, now));
+        self.liveness
+            .iter_mut()
+            .for_each(|liveness| liveness.resume(since, now));
         self.response = None;
     }
 
@@ -193,15 +182,13 @@ impl ServiceHealthMonitor {
         self.is_stopping = true;
         (self.liveness, self.response) = (None, None);
         // A readiness command would count as a remaining process and delay the stop.
-        if self.readiness.is_probing() {
-            self.readiness = ReadinessChecker::default();
-        }
+        self.readiness.take_if(|readiness| readiness.is_probing());
     }
 
     /// Stops all checks, because the process has exited.
     pub fn cancel(&mut self) {
         self.mark_stopping();
-        self.readiness = ReadinessChecker::default();
+        self.readiness = None;
         self.notify_socket = None;
     }
 
@@ -215,18 +202,23 @@ impl ServiceHealthMonitor {
             .unwrap_or_default();
         let mut events = Vec::new();
         if let Some(extension) = notifications.timeout_extension {
-            self.readiness.extend(now + extension);
+            self.readiness
+                .iter_mut()
+                .for_each(|readiness| readiness.check.extend_timeout(now + extension));
             events.extend(
                 self.is_stopping
                     .then_some(HealthCheckEvent::ExtendStopTimeout(extension)),
             );
         }
-        let status = self.readiness.poll(now, notifications.ready);
-        if status != ReadinessPollResult::Pending {
-            events.push(HealthCheckEvent::Ready(status == ReadinessPollResult::Ready));
+        if let Some(readiness) = &mut self.readiness
+            && let Some(health) = readiness.poll(now, notifications.ready)
+        {
+            let is_ready = health == Health::Healthy;
+            self.readiness.take_if(|_| is_ready);
+            events.push(HealthCheckEvent::Ready(is_ready));
             // Start the liveness check even after a readiness timeout, because the process may have hung
             // during startup. A check that only reports would add nothing to that timeout.
-            if status == ReadinessPollResult::Ready || !self.config.reports_health {
+            if is_ready || !self.config.reports_health {
                 self.start_liveness_check(now);
             }
         }
@@ -237,7 +229,6 @@ impl ServiceHealthMonitor {
         if !self.is_stopping {
             let liveness = self.liveness.as_ref().filter(|_| self.config.reports_health);
             let unhealthy_reason = liveness.and_then(|liveness| liveness.unhealthy_reason.as_deref());
-            let reason = unhealthy_reason.or(self.readiness.failure_reason.as_deref());
             let response = self.response.take();
             self.response =
                 unhealthy_reason.and_then(|_| response.or_else(|| ResponseCheck::start(&self.config, now)));
@@ -246,11 +237,13 @@ impl ServiceHealthMonitor {
                 .response
                 .as_ref()
                 .is_some_and(|response| response.is_responding);
-            let check = reason.map(|reason| FailingCheck {
-                is_unhealthy: unhealthy_reason.is_some(),
-                is_unresponsive: unhealthy_reason.is_some() && !is_responding,
-                reason: reason.into(),
-            });
+            let check = unhealthy_reason
+                .or(self.readiness_failure())
+                .map(|reason| FailingCheck {
+                    is_unhealthy: unhealthy_reason.is_some(),
+                    is_unresponsive: unhealthy_reason.is_some() && !is_responding,
+                    reason: reason.into(),
+                });
             // This event comes first, because the report of readiness may close the channel.
             events.splice(..0, self.reporter.update(check, now));
         }
@@ -264,24 +257,21 @@ impl ServiceHealthMonitor {
         };
     }
 
+    /// An interval of 0 disables the watchdog.
     fn set_watchdog_interval(&mut self, interval: Duration, now: Instant) {
-        let health = self.config.health.as_mut();
-        let Some(health) = health.filter(|health| health.probe == LivenessProbe::Watchdog) else {
-            return;
-        };
-        health.interval = interval;
-        if interval.is_zero() {
-            // An interval of 0 disables the watchdog.
-            (self.config.health, self.liveness) = (None, None)
-        } else {
-            self.liveness
-                .iter_mut()
-                .for_each(|watch| watch.set_interval(interval, now))
+        self.config.health.take_if(|_| interval.is_zero());
+        if let Some(health) = &mut self.config.health {
+            health.interval = interval;
+        }
+        if self.liveness.is_some() {
+            self.start_liveness_check(now);
         }
     }
 
     fn poll_liveness(&mut self, notifications: SdNotifyBatch, now: Instant) -> Option<LivenessProblem> {
-        if let Some(interval) = notifications.interval {
+        if let Some(interval) = notifications.interval
+            && self.config.watchdog().is_some()
+        {
             self.set_watchdog_interval(interval, now);
         }
         if self.config.watchdog().is_some() && !self.is_stopping {
@@ -302,29 +292,23 @@ impl ServiceHealthMonitor {
     }
 }
 
-/// Returns the inodes of the sockets on which other processes listen on `port`. All bind addresses count,
-/// because a check may connect to any of them.
-fn foreign_sockets_on_port(port: u16) -> Vec<u64> {
-    let addresses = ready_notification::listening_addresses(port);
-    addresses
-        .iter()
-        .flat_map(ready_notification::foreign_sockets)
-        .collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::knot::planning::spec::ReadinessCheckSpec;
-    use crate::knot::supervision::health::checks::LivenessCheckSpec;
+    use crate::knot::planning::checks::{LivenessCheckSpec, LivenessMethod, ReadinessCheckSpec};
     use crate::knot::supervision::health::sd_notify::tests::send_notification;
 
-    fn supervision_spec(ready: Option<ReadinessCondition>, watchdog: bool) -> ProcessSupervisionSpec {
+    fn supervision_spec(awaits_notification: bool, watchdog: bool) -> ProcessSupervisionSpec {
         let timeout = Duration::from_secs(60);
         ProcessSupervisionSpec {
-            ready: ready.map(|condition| ReadinessCheckSpec::new(condition, (0, 0), timeout)),
+            ready: awaits_notification.then_some(ReadinessCheckSpec {
+                awaits_notification,
+                timeout,
+                ..ReadinessCheckSpec::default()
+            }),
             health: watchdog.then_some(LivenessCheckSpec {
-                probe: LivenessProbe::Watchdog,
+                method: LivenessMethod::Watchdog,
+                timeout,
                 interval: Duration::from_secs(10),
                 failures: 1,
             }),
@@ -341,7 +325,7 @@ mod tests {
 
     #[test]
     fn no_checks_means_no_deadline() {
-        let mut monitor = ServiceHealthMonitor::new(&supervision_spec(None, false), "a/b.0").unwrap();
+        let mut monitor = ServiceHealthMonitor::new(&supervision_spec(false, false), "a/b.0").unwrap();
         let now = Instant::now();
         assert!(monitor.start(now));
         assert!(
@@ -354,9 +338,7 @@ mod tests {
 
     #[test]
     fn watchdog_starts_after_ready_notification() {
-        let mut monitor =
-            ServiceHealthMonitor::new(&supervision_spec(Some(ReadinessCondition::Notify), true), "a/b.0")
-                .unwrap();
+        let mut monitor = ServiceHealthMonitor::new(&supervision_spec(true, true), "a/b.0").unwrap();
         let start = Instant::now();
         let at = |n| start + Duration::from_secs(n);
         assert!(!monitor.start(start));
@@ -381,9 +363,7 @@ mod tests {
 
     #[test]
     fn service_can_extend_timeouts_and_change_watchdog_interval() {
-        let mut monitor =
-            ServiceHealthMonitor::new(&supervision_spec(Some(ReadinessCondition::Notify), true), "a/b.0")
-                .unwrap();
+        let mut monitor = ServiceHealthMonitor::new(&supervision_spec(true, true), "a/b.0").unwrap();
         let start = Instant::now();
         let at = |n| start + Duration::from_secs(n);
         monitor.start(start);
@@ -406,8 +386,7 @@ mod tests {
 
     #[test]
     fn liveness_check_starts_after_readiness_timeout() {
-        let never = ReadinessCondition::File("/nowhere/at/all".into());
-        let mut monitor = ServiceHealthMonitor::new(&supervision_spec(Some(never), true), "a/b.0").unwrap();
+        let mut monitor = ServiceHealthMonitor::new(&supervision_spec(true, true), "a/b.0").unwrap();
         let start = Instant::now();
         monitor.start(start);
         let late = start + Duration::from_secs(60);
@@ -418,12 +397,12 @@ mod tests {
     #[test]
     fn sets_notify_and_watchdog_environment() {
         let process = ContainerProcessSpec::default();
-        let without_checks = ServiceHealthMonitor::new(&supervision_spec(None, false), "a/b.0").unwrap();
+        let without_checks = ServiceHealthMonitor::new(&supervision_spec(false, false), "a/b.0").unwrap();
         assert!(matches!(
             without_checks.with_notify_environment(&process),
             Cow::Borrowed(_)
         ));
-        let monitor = ServiceHealthMonitor::new(&supervision_spec(None, true), "a/b.0").unwrap();
+        let monitor = ServiceHealthMonitor::new(&supervision_spec(false, true), "a/b.0").unwrap();
         let updated = monitor.with_notify_environment(&process);
         let names: Vec<_> = updated
             .environment

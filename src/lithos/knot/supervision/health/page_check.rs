@@ -5,9 +5,10 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use common::daemon::page_request::{PageRequest, PageState, PageUrl, describe_status, is_response};
+use common::probe::{FailureKind, ProbeResult};
 use sys::poll::FdPollCondition;
 
-use crate::knot::planning::spec::StartCheckSpec;
+use crate::config::processes::StartCheckConfig;
 
 /// The first request may run a migration, which a second request would start again.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(600);
@@ -22,12 +23,16 @@ pub struct PageCheck {
 }
 
 impl PageCheck {
-    pub fn new(address: SocketAddr, check: &StartCheckSpec) -> PageCheck {
+    pub fn new(address: SocketAddr, check: &StartCheckConfig) -> PageCheck {
         PageCheck {
             address,
-            remaining: check.pages.iter().cloned().collect(),
-            served_pages: check.served_pages.clone(),
-            accepts_any_status: check.accepts_any_status,
+            remaining: check.urls.iter().filter_map(|url| PageUrl::parse(url)).collect(),
+            served_pages: check
+                .served_urls
+                .iter()
+                .filter_map(|url| PageUrl::parse(url))
+                .collect(),
+            accepts_any_status: check.any_status,
             request: None,
         }
     }
@@ -46,9 +51,8 @@ impl PageCheck {
         Some(format!("{url} has not responded yet"))
     }
 
-    /// Returns `None` while a request is in progress. Otherwise returns the state of the first page that does not work,
-    /// with a description, or `Working` if there is no such page.
-    pub fn poll(&mut self, now: Instant) -> Option<(PageState, String)> {
+    /// Returns `None` while a request is in progress. Fails at the first page that does not work.
+    pub fn poll(&mut self, now: Instant) -> Option<ProbeResult> {
         while let Some(url) = self.remaining.front() {
             let result = match &mut self.request {
                 Some(request) => request.poll(now)?,
@@ -71,11 +75,12 @@ impl PageCheck {
                 }
                 Err(error) => (PageState::Starting, format!("{url}: {error}")),
             };
-            if state != PageState::Working {
-                return Some((state, reason));
-            }
-            self.remaining.pop_front();
+            match state {
+                PageState::Working => self.remaining.pop_front(),
+                PageState::Starting => return Some(Err(FailureKind::NoResponse.because(reason))),
+                PageState::Failing => return Some(Err(FailureKind::BrokenPage.because(reason))),
+            };
         }
-        Some((PageState::Working, String::new()))
+        Some(Ok(()))
     }
 }

@@ -3,20 +3,14 @@
 //! A health check also fails if the server is busy or a dependency is down. A restart helps in neither case, so the
 //! supervisor keeps the last instance of a service until this check fails too.
 
-use std::io;
-use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use common::daemon::http_check::{HttpCheckError, HttpExchange};
-use sys::poll::FdPollCondition;
+use common::probe::{FailureKind, Probe, ProbeRunner};
 
-use crate::knot::planning::spec::{ProcessSupervisionSpec, ReadinessCondition};
-use crate::knot::supervision::health::checks::LivenessProbe;
-use crate::knot::supervision::health::probe::ServiceProbe;
+use super::probe::{self, ServiceProbeRunner};
+use crate::knot::planning::checks::LivenessMethod;
+use crate::knot::planning::spec::ProcessSupervisionSpec;
 
-/// A server of another protocol responds with an error or closes the connection, which counts too.
-const REQUEST: &str =
-    "GET / HTTP/1.1\r\nHost: localhost\r\nUser-Agent: health-check\r\nConnection: close\r\n\r\n";
 /// Together with the delay of a restart, this is the minute for which the proxy holds a visitor's request.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(50);
 /// This is shorter than the delay of a restart, so that a recovery precedes it.
@@ -24,69 +18,48 @@ const REQUEST_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
 pub struct ResponseCheck {
-    address: SocketAddr,
-    request: Option<HttpExchange>,
+    pub(super) runner: ServiceProbeRunner,
     next_request_at: Instant,
     /// `true` until a request has been refused or has timed out.
     pub is_responding: bool,
 }
 
-fn probe_address(probe: &ServiceProbe) -> Option<SocketAddr> {
-    match probe {
-        ServiceProbe::Http { address, .. } => Some(*address),
-        ServiceProbe::Command(..) => None,
-    }
-}
-
 impl ResponseCheck {
     /// Returns `None` if none of the service's checks names a port.
     pub fn start(config: &ProcessSupervisionSpec, now: Instant) -> Option<ResponseCheck> {
-        let ready = config.ready.as_ref().and_then(|ready| match &ready.condition {
-            ReadinessCondition::Tcp(address) => Some(*address),
-            ReadinessCondition::Service(probe) => probe_address(probe).or(ready.required_listener),
+        let ready = config
+            .ready
+            .iter()
+            .flat_map(|ready| &ready.probes)
+            .find_map(Probe::port);
+        let health = config.health.as_ref().and_then(|health| match &health.method {
+            LivenessMethod::Probe(probe) => probe.port(),
             _ => None,
         });
-        let health = config.health.as_ref().and_then(|health| match &health.probe {
-            LivenessProbe::Tcp { address, .. } => Some(*address),
-            LivenessProbe::Service(probe, _) => probe_address(probe),
-            _ => None,
-        });
+        let start = config.ready.as_ref().and_then(|ready| ready.start_port.as_ref());
+        let port = ready.or(health).or(start)?;
+        let home_page = port.address.port().to_string().parse().ok()?;
         Some(ResponseCheck {
-            address: ready
-                .or(health)
-                .or(config.ready.as_ref().and_then(|ready| ready.start_check.address))?,
-            request: None,
+            runner: ProbeRunner::new(Probe::Http(port.clone(), home_page), RESPONSE_TIMEOUT),
             next_request_at: now,
             is_responding: true,
         })
     }
 
-    pub fn poll_condition(&self) -> Option<FdPollCondition<'_>> {
-        self.request.as_ref().map(HttpExchange::poll_condition)
-    }
-
     pub fn deadline(&self) -> Instant {
-        self.request
-            .as_ref()
-            .map_or(self.next_request_at, |request| request.deadline)
+        self.runner.deadline().unwrap_or(self.next_request_at)
     }
 
     pub fn poll(&mut self, now: Instant) {
-        let result = match &mut self.request {
-            Some(request) => request.poll(now),
-            None if now < self.next_request_at => None,
-            None => match HttpExchange::begin(self.address, REQUEST.into(), now + RESPONSE_TIMEOUT) {
-                Ok(request) => self.request.insert(request).poll(now),
-                Err(error) => Some(Err(error)),
-            },
-        };
-        let Some(result) = result else { return };
-        self.is_responding = match result {
-            Err(HttpCheckError::TimedOut) => false,
-            Err(HttpCheckError::Io(e)) => e.kind() != io::ErrorKind::ConnectionRefused,
-            _ => true,
-        };
-        (self.request, self.next_request_at) = (None, now + REQUEST_INTERVAL);
+        if now >= self.next_request_at
+            && let Some(result) = probe::poll(&mut self.runner, now)
+        {
+            // A server of another protocol responds with an error or closes the connection, which counts too.
+            self.is_responding = result
+                .err()
+                .is_none_or(|failure| matches!(failure.kind, FailureKind::Rejected | FailureKind::CannotRun));
+            self.next_request_at = now + REQUEST_INTERVAL;
+        }
     }
 }
 
@@ -95,18 +68,19 @@ mod tests {
     use std::io::Write;
     use std::net::TcpListener;
 
+    use common::probe::ServicePort;
     use sys::poll::wait_with_conditions;
 
     use super::*;
-    use crate::knot::planning::spec::ReadinessCheckSpec;
+    use crate::knot::planning::checks::ReadinessCheckSpec;
 
     /// Runs one request to its end. `serve` runs once the request has begun.
     fn is_responding(check: &mut ResponseCheck, serve: impl FnOnce()) -> bool {
         let now = check.deadline();
         check.poll(now);
         serve();
-        while check.request.is_some() {
-            wait_with_conditions(&[], check.poll_condition(), None).unwrap();
+        while check.runner.deadline().is_some() {
+            wait_with_conditions(&[], check.runner.poll_condition(), None).unwrap();
             check.poll(now);
         }
         check.is_responding
@@ -115,10 +89,15 @@ mod tests {
     #[test]
     fn only_silence_and_a_closed_port_count_as_no_response() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let condition = ReadinessCondition::Tcp(listener.local_addr().unwrap());
+        let probes = vec![Probe::Listens(ServicePort::in_own_network(
+            listener.local_addr().unwrap(),
+        ))];
         let mut config = ProcessSupervisionSpec::default();
         assert!(ResponseCheck::start(&config, Instant::now()).is_none());
-        config.ready = Some(ReadinessCheckSpec::new(condition, (0, 0), Duration::ZERO));
+        config.ready = Some(ReadinessCheckSpec {
+            probes,
+            ..ReadinessCheckSpec::default()
+        });
         let mut check = ResponseCheck::start(&config, Instant::now()).unwrap();
 
         check.poll(check.deadline());
