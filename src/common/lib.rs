@@ -14,6 +14,7 @@ pub mod image;
 pub mod lithos_config;
 pub mod log_rotation;
 pub mod metrics;
+pub mod output_log;
 pub mod port_relay;
 pub mod probe;
 pub mod secrets;

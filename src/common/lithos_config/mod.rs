@@ -20,7 +20,6 @@ pub mod log_markers;
 pub mod master;
 mod migrate;
 pub mod network;
-pub mod output_log;
 pub mod processes;
 pub mod rlimits;
 pub mod sandbox;

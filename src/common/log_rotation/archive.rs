@@ -14,7 +14,7 @@ use sys::calendar::UtcDateTime;
 use sys::time::UnixTime;
 
 use crate::lithos_config::log_markers::{DELETION_MARKER, marker_line};
-use crate::lithos_config::output_log::PrefixedLogLine;
+use crate::output_log::OutputLogLine;
 
 /// Only a marker with a huge command line, or output in another format, can exceed this length.
 const MAX_LINE_BYTES: u64 = 1 << 20;
@@ -44,9 +44,7 @@ pub struct ServiceOutputFormat;
 
 impl ArchiveFormat for ServiceOutputFormat {
     fn classify<'a>(&self, line: &'a str, sandbox: &str) -> Option<(&'a str, UnixTime)> {
-        let line = PrefixedLogLine::parse(line, sandbox)?;
-        let (process, _number) = line.instance.rsplit_once('.').unwrap_or_default();
-        Some((process, line.time))
+        OutputLogLine::parse_prefixed(line, sandbox).map(|line| (line.process(), line.time))
     }
 
     fn has_share(&self, _process: &str) -> bool {

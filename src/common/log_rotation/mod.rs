@@ -23,8 +23,8 @@ use sys::fs::{FileLock, collapse_range, next_data_range, punch_hole, try_lock_fi
 use sys::time::UnixTime;
 
 use self::archive::{ArchiveFormat, ArchiveLimits};
-use crate::lithos_config::output_log::{ARCHIVE_SUFFIX, rotated_path};
 use crate::lithos_config::sandbox::{OutputLogFormat, OutputLogSharingMode, SandboxConfig};
+use crate::output_log::{ARCHIVE_SUFFIX, numbered_files, rotated_path};
 
 /// A multiple of the block size of every file system that supports collapsing a range.
 const BLOCK_BYTES: u64 = 4096;
@@ -170,15 +170,9 @@ pub fn rotate_all(due: &[PendingLogRotation], format: &dyn ArchiveFormat) -> Vec
 
 /// Returns the time of the log's last rotation, or else its creation time.
 fn last_rotated_or_created(path: &Path) -> Option<SystemTime> {
-    let last = fs::symlink_metadata(numbered(path, 1)).and_then(|metadata| metadata.modified());
+    let last = fs::symlink_metadata(rotated_path(path, 1)).and_then(|metadata| metadata.modified());
     let birth = || fs::symlink_metadata(path).and_then(|metadata| metadata.created());
     last.or_else(|_| birth()).ok()
-}
-
-fn numbered(path: &Path, number: u32) -> PathBuf {
-    let mut name = path.as_os_str().to_os_string();
-    name.push(format!(".{number}"));
-    name.into()
 }
 
 /// Returns `true` if the log exceeds the size or age in `rule`. Missing, empty and non-regular files are
@@ -235,8 +229,10 @@ fn archive_expired_files(log: &Path, rule: &LogRotationRule, format: &dyn Archiv
     if !rule.has_archive {
         return remove_if_exists(&path);
     }
-    let expired = (rule.keep..=count_rotated_files(log)).rev();
-    let expired = Vec::from_iter(expired.map(|number| numbered(log, number)));
+    let expired = numbered_files(log)
+        .into_iter()
+        .skip(rule.keep.saturating_sub(1) as usize);
+    let expired = Vec::from_iter(expired.rev());
     if expired.is_empty() {
         return Ok(());
     }
@@ -314,7 +310,7 @@ fn move_contents(path: &Path, file: &File, dropped: u64, keep: u32) -> io::Resul
         file.set_len(0)?;
     }
     renumber_rotated_files(path, keep)?;
-    rotated.map_or(Ok(()), |rotated| rotated.finish(&numbered(path, 1)))
+    rotated.map_or(Ok(()), |rotated| rotated.finish(&rotated_path(path, 1)))
 }
 
 /// A rotated log file that is being written. It has a temporary name until it is complete.
@@ -381,23 +377,15 @@ fn remove_if_exists(path: &Path) -> io::Result<()> {
     }
 }
 
-fn count_rotated_files(log: &Path) -> u32 {
-    let mut count = 0;
-    while fs::symlink_metadata(numbered(log, count + 1)).is_ok() {
-        count += 1;
-    }
-    count
-}
-
 /// Renames `FILE.1` to `FILE.2` and so on, to make room for a new `FILE.1`. Deletes any rotated file whose
 /// number would exceed `keep`.
 fn renumber_rotated_files(log: &Path, keep: u32) -> io::Result<()> {
-    for number in (1..=count_rotated_files(log)).rev() {
-        let old = numbered(log, number);
+    for number in (1..=numbered_files(log).len() as u32).rev() {
+        let old = rotated_path(log, number);
         if number >= keep {
             fs::remove_file(old)?
         } else {
-            fs::rename(old, numbered(log, number + 1))?
+            fs::rename(old, rotated_path(log, number + 1))?
         }
     }
     Ok(())
@@ -436,7 +424,7 @@ mod tests {
     fn read_concatenated(path: &Path, newest: u32) -> Vec<u8> {
         let mut bytes = Vec::new();
         for number in (1..=newest).rev() {
-            bytes.extend(fs::read(numbered(path, number)).unwrap_or_default());
+            bytes.extend(fs::read(rotated_path(path, number)).unwrap_or_default());
         }
         bytes.extend(fs::read(path).unwrap());
         bytes
@@ -458,7 +446,7 @@ mod tests {
             }
         }
         assert!(fs::metadata(&path).unwrap().len() < 20_000);
-        assert!(fs::symlink_metadata(numbered(&path, 4)).is_err());
+        assert!(fs::symlink_metadata(rotated_path(&path, 4)).is_err());
         let retained = read_concatenated(&path, 3);
         assert!(
             retained.len() > 20_000 && written.ends_with(&retained),
@@ -477,7 +465,7 @@ mod tests {
             rotate_due(&mut rotation(&path, None, Some(Duration::ZERO), 3), NOW()),
             [""; 0]
         );
-        let rotated = fs::read(numbered(&path, 1)).unwrap();
+        let rotated = fs::read(rotated_path(&path, 1)).unwrap();
         assert!(rotated.starts_with(b"begin\n") && rotated.len() as u64 <= BLOCK_BYTES);
         assert!(fs::metadata(&path).unwrap().len() <= BLOCK_BYTES);
     }
@@ -501,15 +489,18 @@ mod tests {
         let day = Duration::from_secs(86_400);
         let mut rotation = rotation(&path, Some(100), Some(day), 2);
         rotate_due(&mut rotation, NOW());
-        assert!(fs::symlink_metadata(numbered(&path, 1)).is_err());
+        assert!(fs::symlink_metadata(rotated_path(&path, 1)).is_err());
         rotate_due(&mut rotation, NOW() + day + Duration::from_secs(9));
         assert_eq!(
-            (fs::read(numbered(&path, 1)).unwrap(), fs::read(&path).unwrap()),
+            (
+                fs::read(rotated_path(&path, 1)).unwrap(),
+                fs::read(&path).unwrap()
+            ),
             (b"x\n".to_vec(), vec![])
         );
         // An empty log is not rotated.
         rotate_due(&mut rotation, NOW() + 3 * day);
-        assert!(fs::symlink_metadata(numbered(&path, 2)).is_err());
+        assert!(fs::symlink_metadata(rotated_path(&path, 2)).is_err());
     }
 
     #[test]
@@ -529,7 +520,7 @@ mod tests {
         let dir = TestTempDir::new();
         let path = dir.0.join("app.log");
         fs::write(&path, vec![b'x'; 50_000]).unwrap();
-        fs::write(numbered(&path, 1), "old").unwrap();
+        fs::write(rotated_path(&path, 1), "old").unwrap();
         assert_eq!(
             rotate_due(&mut rotation(&path, Some(100), None, 0), NOW()),
             [""; 0]

@@ -15,6 +15,7 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use common::output_log::rotated_path;
 use serde_derive::{Deserialize, Serialize};
 use sys::fs::{FileSystemSpace, space};
 
@@ -140,13 +141,8 @@ pub fn rotate(log: &OversizedLog) -> Result<Option<RenamedOversizedLog>, String>
     if is_rotated_externally(&log.path) {
         return Ok(None);
     }
-    let with_suffix = |suffix: &str| {
-        let mut name = log.path.clone().into_os_string();
-        name.push(suffix);
-        PathBuf::from(name)
-    };
-    let is_first = fs::symlink_metadata(with_suffix(".first")).is_err();
-    let path = with_suffix(if is_first { ".first" } else { ".previous" });
+    let is_first = fs::symlink_metadata(rotated_path(&log.path, "first")).is_err();
+    let path = rotated_path(&log.path, if is_first { "first" } else { "previous" });
     fs::rename(&log.path, &path).map_err(|e| {
         let (name, limit) = (log.path.display(), log.limit >> 20);
         format!("cannot rotate {name}, which has grown beyond {limit} MiB: {e}")

@@ -5,7 +5,8 @@ use std::os::fd::AsFd;
 use std::time::Duration;
 
 use common::cli::output::{print_raw, stdout_error};
-use common::lithos_config::output_log::OutputLogFollower;
+use common::output_log::OutputLogLine;
+use common::output_log::retained::{self, wait_for_rotation};
 use sys::poll;
 
 use super::SelectedService;
@@ -15,6 +16,8 @@ use crate::instance::ContainerInstanceName;
 use crate::log::lines::MAX_LINE_BYTES;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// Only this many bytes at the end of a log are searched for old lines, which bounds memory use.
+const MAX_TAIL_BYTES: u64 = 16 << 20;
 
 /// Runs `lithos logs` and returns its exit code.
 pub fn main() -> i32 {
@@ -39,9 +42,9 @@ fn run(options: LogsOptions) -> Result<i32, String> {
     }
     let name = output_log_name(sandbox.output_log, &service.sandbox, &service.process);
     let path = service.master.stdio_log_dir.join(name);
-    let read_error = |e: io::Error| format!("cannot read the log {}: {e}", path.display());
-    let mut log = OutputLogFollower::new(path.clone());
-    let mut pending = log.read_end().map_err(read_error)?;
+    let read_error = |e| format!("cannot read the log {}: {e}", path.display());
+    let tail = wait_for_rotation(|| retained::read_end(&path, MAX_TAIL_BYTES)).map_err(read_error)?;
+    let (mut pending, mut position) = (tail.bytes, tail.end);
     let mut max_lines = options.tail;
     loop {
         // An incomplete line is buffered until its newline arrives, except for overlong plain output.
@@ -62,20 +65,21 @@ fn run(options: LogsOptions) -> Result<i32, String> {
         }
         pending.drain(..end);
         max_lines = usize::MAX;
-        std::thread::sleep(POLL_INTERVAL);
-        pending.extend(log.read_new().map_err(read_error)?);
+        let chunk = wait_for_rotation(|| retained::read_appended(&path, position)).map_err(read_error)?;
+        if chunk.bytes.is_empty() {
+            std::thread::sleep(POLL_INTERVAL);
+        }
+        position = chunk.end;
+        pending.extend(chunk.bytes);
     }
 }
 
-/// Returns whether a line in the `prefix` or `json` format belongs to `service`. In both formats, the name of
-/// the container is the first word with a slash. A line without a name may belong to any service.
+/// A line without a name may belong to any service.
 fn is_selected(service: &SelectedService, line: &[u8]) -> bool {
     let line = String::from_utf8_lossy(line);
-    let word = line.split([' ', '"']).find(|word| word.contains('/'));
-    let name = word.and_then(|word| ContainerInstanceName::parse(word.trim_end_matches(':')));
-    name.filter(|name| name.sandbox == service.sandbox)
-        .is_none_or(|name| {
-            name.process == service.process
-                && (service.index.is_none() || service.includes(&name.to_string()))
-        })
+    let line = OutputLogLine::parse(line.trim_end_matches('\n'), &service.sandbox);
+    let name = ContainerInstanceName::parse(&format!("{}/{}", service.sandbox, line.instance));
+    name.is_none_or(|name| {
+        name.process == service.process && (service.index.is_none() || service.includes(&name.to_string()))
+    })
 }

@@ -15,11 +15,12 @@ use std::time::Duration;
 
 use common::daemon::journal::DaemonLogger;
 use common::lithos_config::log_markers::{PROCESS_MARKER, READINESS_TIMEOUT_MARKER, START_MARKER};
+use common::output_log::LineSplitter;
 use log::Level;
 
 use crate::config::sandbox::OutputLogFormat;
 use crate::knot::message::{ContainerExitStatus, signal_name};
-use crate::log::lines::{OutputLineFormatter, OutputLineSplitter};
+use crate::log::lines::OutputLineFormatter;
 use crate::log::reopen::{self, ContainerLogKind};
 
 /// Writes to the two log files of one container: the sandbox log for the messages of `lithos_knot`, and the
@@ -175,18 +176,25 @@ impl ContainerLogger {
     ///
     /// With the plain format, `bytes` is written unchanged. Otherwise `lines` buffers the chunk, and each
     /// complete line is formatted and written.
-    pub fn relay(&mut self, lines: &mut OutputLineSplitter, bytes: &[u8]) {
+    pub fn relay(&mut self, stream: &str, lines: &mut LineSplitter, bytes: &[u8]) {
         if !self.formats_lines() {
             return self.write(bytes);
         }
-        let text = lines.push(bytes, &self.formatter, &self.formatter.timestamp());
+        let text = self
+            .formatter
+            .lines(&self.formatter.timestamp(), stream, lines, bytes);
         self.write(&text);
     }
 
     /// Writes a final line that has no trailing newline.
-    pub fn flush_partial_line(&mut self, lines: &mut OutputLineSplitter) {
-        let text = lines.flush(&self.formatter, &self.formatter.timestamp());
-        self.write(&text);
+    pub fn flush_partial_line(&mut self, stream: &str, lines: &mut LineSplitter) {
+        if let Some(line) = lines.finish() {
+            self.write(
+                &self
+                    .formatter
+                    .line(&self.formatter.timestamp(), stream, &line, false),
+            );
+        }
     }
 
     fn write(&mut self, text: &[u8]) {

@@ -11,6 +11,7 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
+use common::output_log::LineSplitter;
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use nix::sys::stat::{Mode, fchmod};
 use nix::sys::termios::{OutputFlags, SetArg, tcgetattr, tcsetattr};
@@ -20,7 +21,6 @@ use sys::process::pipe;
 use sys::tty;
 
 use crate::knot::supervision::logger::ContainerLogger;
-use crate::log::lines::OutputLineSplitter;
 
 /// Size of a single read from a pipe.
 const CHUNK_BYTES: usize = 16_384;
@@ -46,7 +46,8 @@ struct ServiceOutputPipe {
     read: File,
     /// The write end, which is reused when the service restarts in the same container.
     write: OwnedFd,
-    lines: OutputLineSplitter,
+    name: &'static str,
+    lines: LineSplitter,
     /// Whether the two ends are the master and the slave of a pseudo-terminal.
     is_terminal: bool,
 }
@@ -60,7 +61,8 @@ impl ServiceOutputPipe {
             is_terminal: tty::is_terminal(write.as_fd()),
             read: read.into(),
             write,
-            lines: OutputLineSplitter::new(name),
+            name,
+            lines: LineSplitter::default(),
         })
     }
 
@@ -79,7 +81,7 @@ impl ServiceOutputPipe {
             // Treat `EAGAIN` and read errors as no data.
             let count = self.read.read(&mut chunk).unwrap_or(0);
             if let Some(bytes) = chunk.get(..count).filter(|bytes| !bytes.is_empty()) {
-                report.relay(&mut self.lines, bytes);
+                report.relay(self.name, &mut self.lines, bytes);
             }
             if count == 0 || count < CHUNK_BYTES && !self.is_terminal {
                 return round > 0 || count > 0;
@@ -159,7 +161,7 @@ impl ServiceOutputRelay {
     pub fn flush(&mut self, report: &mut ContainerLogger) {
         for stream in self.streams() {
             stream.drain(report);
-            report.flush_partial_line(&mut stream.lines);
+            report.flush_partial_line(stream.name, &mut stream.lines);
         }
     }
 }

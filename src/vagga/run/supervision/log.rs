@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::time::UNIX_EPOCH;
 
-use common::lithos_config::output_log::MAX_PREFIXED_LINE_BYTES;
+use common::output_log::{LineSplitter, MAX_PREFIXED_LINE_BYTES};
 use serde_derive::{Deserialize, Serialize};
 use sys::time::UnixTime;
 
@@ -14,8 +14,6 @@ use super::log_files::{LogFiles, StoredLine};
 use crate::setup::service_record::ServiceRecord;
 
 const MICROS_PER_MILLI: u64 = 1000;
-/// Maximum line length. Longer lines are split, as in production.
-const MAX_LINE_BYTES: usize = MAX_PREFIXED_LINE_BYTES;
 /// Estimated size of a line in a response, in addition to its text.
 const LINE_OVERHEAD_BYTES: usize = 64;
 /// Approximate maximum total size of the log lines in one response to `vagga logs`.
@@ -68,7 +66,7 @@ struct ServiceLog {
     name: String,
     files: LogFiles,
     /// Incomplete lines, by file descriptor number.
-    partial_lines: BTreeMap<i32, Vec<u8>>,
+    partial_lines: BTreeMap<i32, LineSplitter>,
     has_failed: bool,
 }
 
@@ -121,31 +119,25 @@ impl ServiceGroupLog {
         let Some(log) = self.children.get_mut(child) else {
             return;
         };
-        let partial_line = log.partial_lines.entry(stream).or_default();
         let mut complete = Vec::new();
-        let lines = text.split_inclusive(|b| *b == b'\n');
-        for part in lines.flat_map(|line| line.chunks(MAX_LINE_BYTES)) {
-            partial_line.extend_from_slice(part);
-            if part.ends_with(b"\n") || partial_line.len() >= MAX_LINE_BYTES {
-                complete.push(std::mem::take(partial_line));
-            }
-        }
+        let splitter = log.partial_lines.entry(stream).or_default();
+        splitter.push(text, MAX_PREFIXED_LINE_BYTES, |line, _| {
+            complete.push(line.to_vec())
+        });
         self.store(child, complete);
     }
 
     /// Stores the incomplete line of `stream` as a complete line.
     pub fn end_line(&mut self, child: usize, stream: i32) {
         let log = self.children.get_mut(child);
-        let line = log.and_then(|log| log.partial_lines.remove(&stream));
-        self.store(child, Vec::from_iter(line.filter(|line| !line.is_empty())));
+        let line = log.and_then(|log| log.partial_lines.get_mut(&stream)?.finish());
+        self.store(child, Vec::from_iter(line));
     }
 
     fn store(&mut self, child: usize, lines: Vec<Vec<u8>>) {
         let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_micros() as u64;
         let lines = Vec::from_iter(lines.into_iter().map(|mut text| {
-            for end in *b"\n\r" {
-                text.pop_if(|byte| *byte == end);
-            }
+            text.pop_if(|byte| *byte == b'\r');
             self.last_number = now.max(self.last_number.saturating_add(1));
             StoredLine {
                 number: self.last_number,

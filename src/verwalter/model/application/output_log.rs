@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 
 use common::application::process::scheduled_run_name;
-use common::lithos_config::log_markers::{DELETION_MARKER, START_FAILURE_MARKER, START_MARKER};
+use common::lithos_config::log_markers::DELETION_MARKER;
 use common::lithos_config::master::LithosDirectories;
-use common::lithos_config::output_log::PrefixedLogLine;
+use common::output_log::{InstanceRun, OutputLogLine, split_into_runs};
 use serde_derive::{Deserialize, Serialize};
 use sys::time::UnixTime;
 
@@ -29,7 +29,7 @@ pub struct ApplicationLogLine {
 impl ApplicationLogLine {
     /// Parses a line without its newline. A line in another format becomes text without a time or instance.
     pub fn parse(line: &str, application: &str) -> ApplicationLogLine {
-        match PrefixedLogLine::parse(line, application) {
+        match OutputLogLine::parse_prefixed(line, application) {
             Some(line) => ApplicationLogLine {
                 time: line.time,
                 instance: line.instance.into(),
@@ -73,14 +73,14 @@ impl ApplicationLogLine {
 
     /// Returns whether the line belongs to the process `name` or to one of its scheduled runs.
     pub fn belongs_to(&self, name: &str) -> bool {
-        self.process() == name || self.process() == scheduled_run_name(name)
+        belongs_to(&self.instance, name)
     }
+}
 
-    /// Returns the name of the service, job or command that the line belongs to.
-    fn process(&self) -> &str {
-        let (entry, _number) = self.instance.rsplit_once('.').unwrap_or((&self.instance, ""));
-        entry.strip_prefix("cmd.").unwrap_or(entry)
-    }
+fn belongs_to(instance: &str, name: &str) -> bool {
+    let (entry, _number) = instance.rsplit_once('.').unwrap_or((instance, ""));
+    let process = entry.strip_prefix("cmd.").unwrap_or(entry);
+    process == name || process == scheduled_run_name(name)
 }
 
 /// The response of `GET /v1/job_output/APPLICATION/JOB/CURSOR`.
@@ -112,28 +112,14 @@ pub fn path_for_process(application: &str, process: Option<&str>) -> PathBuf {
     requests.unwrap_or_else(|| path(application))
 }
 
-/// Returns the last `max_lines` lines that the latest run of `process` wrote to `log`.
-pub fn latest_run(log: &str, application: &str, process: &str, max_lines: usize) -> Vec<String> {
-    let lines = log
-        .lines()
-        .rev()
-        .map(|line| ApplicationLogLine::parse(line, application));
-    let mut output: Vec<String> = lines
-        .filter(|line| line.process() == process)
-        .take_while(|line| !(line.is_marker && line.text.starts_with(START_MARKER)))
-        .filter(|line| !line.is_marker || line.text.starts_with(START_FAILURE_MARKER))
-        .take(max_lines)
-        .map(|line| line.text)
-        .collect();
-    // A run that failed during its setup has no start marker, so older lines belong to the run before it.
-    if let Some(failure) = output
-        .first()
-        .filter(|line| line.starts_with(START_FAILURE_MARKER))
-    {
-        return vec![failure.clone()];
-    }
-    output.reverse();
-    output
+/// Returns the runs of `process` in `log`, oldest first. `instance` selects one instance of a service.
+pub fn runs(log: &[u8], application: &str, process: &str, instance: Option<&str>) -> Vec<InstanceRun> {
+    let log = String::from_utf8_lossy(log);
+    let lines = log.lines().filter(|line| line.contains(process));
+    let lines = lines.filter_map(|line| OutputLogLine::parse_prefixed(line, application));
+    split_into_runs(lines.filter(|line| {
+        belongs_to(line.instance, process) && instance.is_none_or(|name| line.instance == name)
+    }))
 }
 
 #[cfg(test)]
@@ -155,33 +141,11 @@ mod tests {
             ),
         ] {
             let line = ApplicationLogLine::parse(&format!("{TIME}{rest}"), "shop");
-            assert_eq!((line.process(), &*line.text), (process, text));
+            assert!(line.belongs_to(process) && line.text == text, "{line:?}");
             assert!(line.time > UnixTime::ZERO);
         }
         let scheduled = ApplicationLogLine::parse(&format!("{TIME} shop/report-scheduled.0: x"), "shop");
         assert!(scheduled.belongs_to("report") && !scheduled.belongs_to("rep"));
         assert_eq!(ApplicationLogLine::parse("error: x", "shop").text, "error: x");
-    }
-
-    #[test]
-    fn job_output_is_that_of_the_latest_run() {
-        let start = ": ----- Starting \"shop/migrate.0\": \"/bin/migrate\" -----";
-        let lines = [
-            start,
-            " shop/migrate.0: old",
-            start,
-            " shop/migrate.0: one",
-            " shop/web.0: GET /",
-            " shop/migrate.0 stderr: two",
-            ": ----- Process \"shop/migrate.0\" exited with code 1 -----",
-        ];
-        let log = lines.map(|line| format!("{TIME}{line}\n")).concat();
-        assert_eq!(latest_run(&log, "shop", "migrate", 9), ["one", "two"]);
-        assert_eq!(latest_run(&log, "shop", "migrate", 1), ["two"]);
-        let log = format!("{log}{TIME}: ----- Cannot start \"shop/migrate.0\": no image -----\n");
-        assert_eq!(
-            latest_run(&log, "shop", "migrate", 9),
-            ["Cannot start \"shop/migrate.0\": no image"]
-        );
     }
 }

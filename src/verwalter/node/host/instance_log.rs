@@ -5,12 +5,11 @@
 
 use std::io;
 
-use common::lithos_config::log_markers::{
-    PROCESS_MARKER, READINESS_TIMEOUT_MARKER, START_FAILURE_MARKER, START_MARKER,
-};
+use common::lithos_config::log_markers::START_FAILURE_MARKER;
 use common::lithos_config::master::LithosDirectories;
 use common::metrics::instance::InstanceExitCause;
-use serde_json::Value;
+use common::output_log::retained::{self, LogReadError};
+use common::output_log::{InstanceRun, OutputLogLine, split_into_runs};
 use verwalter_model::instances::state::ReportedInstanceExitCause;
 use verwalter_model::instances::{InstancesByRole, ServiceInstanceStatus};
 
@@ -23,7 +22,7 @@ const MAX_LINE_CHARS: usize = 300;
 
 /// Reads the output log of the application `role` on this node, and returns the lines that explain why one of
 /// its services fails (see [`last_lines`]).
-pub fn read_failure_lines(role: &str, services: &InstancesByRole) -> io::Result<Vec<String>> {
+pub fn read_failure_lines(role: &str, services: &InstancesByRole) -> Result<Vec<String>, LogReadError> {
     let Some((daemon, _)) = failing_instance(role, services) else {
         return Ok(Vec::new());
     };
@@ -38,9 +37,9 @@ pub fn read_failure_lines(role: &str, services: &InstancesByRole) -> io::Result<
             let metadata = dir.join(name).symlink_metadata().ok()?;
             metadata.is_file().then_some((metadata.modified().ok(), name))
         });
-    let (_, newest) = files.max().ok_or(io::ErrorKind::NotFound)?;
-    let (bytes, _) = common::lithos_config::output_log::read_end(&dir.join(newest), LOG_TAIL_BYTES.into())?;
-    Ok(last_lines(&String::from_utf8_lossy(&bytes), role, services))
+    let (_, newest) = files.max().ok_or(io::Error::from(io::ErrorKind::NotFound))?;
+    let tail = retained::read_end(&dir.join(newest), LOG_TAIL_BYTES.into())?;
+    Ok(last_lines(&String::from_utf8_lossy(&tail.bytes), role, services))
 }
 
 /// Finds the first failing service of the application `role`. Returns that service's last output in `log`, or
@@ -54,7 +53,15 @@ pub fn last_lines(log: &str, role: &str, services: &InstancesByRole) -> Vec<Stri
         Some((_, rest)) if log.len() >= LOG_TAIL_BYTES as usize => rest,
         _ => log,
     };
-    let mut runs = split_into_runs(log, role, &format!("{role}/{daemon}.{}", instance.number));
+    let name = format!("{daemon}.{}", instance.number);
+    let lines = log
+        .lines()
+        .filter(|line| !line.trim().is_empty())
+        .map(|line| OutputLogLine::parse(line, role));
+    // Output in the `plain` format names no instance, so it counts for all of them.
+    let mut runs = split_into_runs(
+        lines.filter(|line| line.instance == name || line.instance.is_empty() && !line.is_marker),
+    );
     let lines = if instance.crashes {
         crash_output(
             runs,
@@ -82,18 +89,7 @@ fn failing_instance<'a>(
     })
 }
 
-/// The log output of one run of an instance, from its start to its exit.
-#[derive(Debug, Default)]
-struct InstanceLogSegment {
-    output: Vec<String>,
-    /// The marker line that lithos logged when this run of the instance exited or failed to start. The
-    /// instance's uptime is removed from the line.
-    exit: Option<String>,
-    /// The marker line with the result of the last readiness check, if the instance missed its timeout.
-    readiness_failure: Option<String>,
-}
-
-fn crash_output(runs: Vec<InstanceLogSegment>, cannot_start: bool) -> Vec<String> {
+fn crash_output(runs: Vec<InstanceRun>, cannot_start: bool) -> Vec<String> {
     let last_exit = runs.iter().rev().find_map(|run| run.exit.clone());
     if cannot_start {
         let reason = last_exit.filter(|exit| exit.starts_with(START_FAILURE_MARKER));
@@ -108,68 +104,6 @@ fn crash_output(runs: Vec<InstanceLogSegment>, cannot_start: bool) -> Vec<String
     let mut same_failure = finished.take_while(|run| run.exit == last_exit);
     let with_output = same_failure.find(|run| !run.output.is_empty());
     with_output.map_or_else(|| last_exit.into_iter().collect(), |run| run.output)
-}
-
-fn split_into_runs(log: &str, role: &str, name: &str) -> Vec<InstanceLogSegment> {
-    let [starting, exited, cannot_start] =
-        [START_MARKER, PROCESS_MARKER, START_FAILURE_MARKER].map(|verb| format!("{verb}{name:?}"));
-    let unready = format!("{name}{READINESS_TIMEOUT_MARKER}");
-    let mut runs = Vec::new();
-    // The start of the first run may lie before the part of the log that was read.
-    let mut current = InstanceLogSegment::default();
-    for line in log.lines().filter(|line| !line.trim().is_empty()) {
-        match parse_line(line, role, name) {
-            OutputLogLine::Marker(text) if text.starts_with(&starting) => {
-                runs.push(std::mem::take(&mut current))
-            }
-            OutputLogLine::Marker(text) if text.starts_with(&exited) || text.starts_with(&cannot_start) => {
-                current.exit = text.split(", uptime ").next().map(String::from);
-            }
-            OutputLogLine::Marker(text) if text.starts_with(&unready) => {
-                current.readiness_failure = Some(text)
-            }
-            OutputLogLine::Output(text) if current.exit.is_none() => current.output.push(text),
-            _ => {}
-        }
-    }
-    runs.push(current);
-    runs
-}
-
-enum OutputLogLine {
-    Marker(String),
-    Output(String),
-    OtherInstance,
-}
-
-/// Parses a line of a container's output log, in any of the formats that lithos' `output-format` setting
-/// allows. A line in the `plain` format does not name its instance, so it counts as output of every instance.
-fn parse_line(line: &str, role: &str, name: &str) -> OutputLogLine {
-    if let Some((_, text)) = line
-        .strip_suffix(" -----")
-        .and_then(|line| line.split_once(": ----- "))
-    {
-        return OutputLogLine::Marker(text.into());
-    }
-    let is_instance = |word: &&str| word.strip_prefix(role).is_some_and(|rest| rest.starts_with('/'));
-    let object: Value = serde_json::from_str(line).unwrap_or_default();
-    let named = match (
-        object["name"].as_str().filter(is_instance),
-        object["event"].as_str(),
-    ) {
-        (Some(_), Some(event)) => return OutputLogLine::Marker(event.into()),
-        (Some(writer), None) => object["text"].as_str().map(|text| (writer, text)),
-        (None, _) => line.split_once(": ").and_then(|(prefix, text)| {
-            let (time, rest) = prefix.split_once("Z ")?;
-            let writer = rest.split(' ').next().filter(is_instance)?;
-            (!time.contains(' ')).then_some((writer, text))
-        }),
-    };
-    match named {
-        Some((writer, text)) if writer == name => OutputLogLine::Output(text.into()),
-        Some(_) => OutputLogLine::OtherInstance,
-        None => OutputLogLine::Output(line.into()),
-    }
 }
 
 #[cfg(test)]

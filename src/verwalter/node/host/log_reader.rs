@@ -4,18 +4,15 @@
 
 use std::ops::ControlFlow;
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use common::output_log::retained::{self, LogChunk, LogPosition, LogReadError, wait_for_rotation};
 use sys::time::UnixTime;
 use verwalter_model::application::output_log::ApplicationLogLine;
 use verwalter_model::ssh::requests::{ApplicationLogCursor, ApplicationLogMessage, ApplicationLogQuery};
 
-use super::retained_log::{self, LogChunk, LogPosition, LogReadError};
-
 /// Concurrent writers leave timestamps out of order by at most this time.
 const MAX_TIMESTAMP_DISORDER: Duration = Duration::from_secs(2);
-const ROTATION_TIMEOUT: Duration = Duration::from_secs(60);
-const ROTATION_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// A search starts again if a rotation deletes the file that it has reached.
 const MAX_SEARCH_ATTEMPTS: usize = 3;
 
@@ -108,7 +105,7 @@ impl ApplicationLogReader {
 
     fn next_chunk(&mut self) -> Result<LogChunk, LogReadError> {
         if let Some(position) = self.position {
-            match wait_for_rotation(|| retained_log::read_after(&self.path, position)) {
+            match wait_for_rotation(|| retained::read_after(&self.path, position)) {
                 Err(LogReadError::PositionLost) => {
                     self.gap_after = Some(self.cursor.time);
                     // A resumption that is still passing over lines keeps the client's cursor.
@@ -142,7 +139,7 @@ impl ApplicationLogReader {
             }
         };
         self.cursor = self.cursor_at(start)?;
-        wait_for_rotation(|| retained_log::read_after(&self.path, start))
+        wait_for_rotation(|| retained::read_after(&self.path, start))
     }
 
     /// Returns the position of the first of the last `tail` matching lines, and their number.
@@ -193,7 +190,7 @@ impl ApplicationLogReader {
         end: Option<LogPosition>,
         mut visit: impl FnMut(LogPosition, &ApplicationLogLine) -> ControlFlow<()>,
     ) -> Result<LogPosition, LogReadError> {
-        let read_before = |end| wait_for_rotation(|| retained_log::read_before(&self.path, end));
+        let read_before = |end| wait_for_rotation(|| retained::read_before(&self.path, end));
         let mut chunk = read_before(end)?;
         let end = chunk.end;
         loop {
@@ -217,18 +214,6 @@ fn break_if(is_done: bool) -> ControlFlow<()> {
     match is_done {
         true => ControlFlow::Break(()),
         false => ControlFlow::Continue(()),
-    }
-}
-
-fn wait_for_rotation(read: impl Fn() -> Result<LogChunk, LogReadError>) -> Result<LogChunk, LogReadError> {
-    let deadline = Instant::now() + ROTATION_TIMEOUT;
-    loop {
-        match read() {
-            Err(LogReadError::Rotating) if Instant::now() < deadline => {
-                std::thread::sleep(ROTATION_POLL_INTERVAL)
-            }
-            result => return result,
-        }
     }
 }
 

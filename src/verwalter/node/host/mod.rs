@@ -12,6 +12,5 @@ pub(crate) mod instances;
 pub(crate) mod log_reader;
 pub(crate) mod ports;
 pub mod programs;
-pub(crate) mod retained_log;
 pub(crate) mod spare_space;
 pub mod wireguard_key;

@@ -9,6 +9,7 @@
 use std::path::Path;
 
 use cluster::http::{HttpRequest, HttpResponse};
+use common::output_log::retained::{self, CHUNK_BYTES, LogChunk, LogPosition, LogReadError};
 use serde_derive::Serialize;
 use sys::time::UnixTime;
 use verwalter_model::application::output_log::{self, ApplicationLogLine};
@@ -17,7 +18,6 @@ use verwalter_model::application::request_log::LoggedRequest;
 use crate::daemon::VerwalterDaemon;
 use crate::daemon::api::query_parameter;
 use crate::host::instance_log::read_failure_lines;
-use crate::host::retained_log::{self, CHUNK_BYTES, LogChunk, LogPosition, LogReadError};
 
 /// Maximum number of lines in the response to a request without `after`.
 const MAX_OLD_LINES: usize = 1000;
@@ -92,7 +92,7 @@ impl LogPager<'_> {
     }
 
     fn before(&self, end: Option<LogPosition>) -> Result<LogPage, LogReadError> {
-        let chunk = retained_log::read_before(self.path, end)?;
+        let chunk = retained::read_before(self.path, end)?;
         let (positions, mut lines) = self.matching_lines(&chunk);
         let older = match lines.len().saturating_sub(MAX_OLD_LINES) {
             0 => chunk.has_more.then_some(chunk.start),
@@ -110,7 +110,7 @@ impl LogPager<'_> {
     }
 
     fn after(&self, start: LogPosition) -> Result<LogPage, LogReadError> {
-        let (lines, end, has_more) = match retained_log::read_after(self.path, start) {
+        let (lines, end, has_more) = match retained::read_after(self.path, start) {
             Ok(chunk) => (self.matching_lines(&chunk).1, chunk.end, chunk.has_more),
             Err(LogReadError::Rotating) => (Vec::new(), start, false),
             Err(LogReadError::PositionLost) => return self.skip_to_end(),

@@ -4,15 +4,15 @@ use std::path::Path;
 
 use cluster::ClockReading;
 use cluster::http::HttpResponse;
-use common::lithos_config::log_markers::{PROCESS_MARKER, START_FAILURE_MARKER, START_MARKER};
 use common::metrics::instance::ServiceInstancePhase;
 use common::metrics::job::{self, JobState};
-use verwalter_model::application::output_log::{self, ApplicationLogLine, JobOutputPage};
+use common::output_log::InstanceRun;
+use common::output_log::retained::{self, LogChunk, LogPosition, LogReadError};
+use verwalter_model::application::output_log::{self, JobOutputPage};
 use verwalter_model::instances::state::ReportedInstancePhase;
 
 use super::routes::DistributionApiResult;
 use super::{ImageDistributionProcess, report_api};
-use crate::host::retained_log::{self, LogChunk, LogPosition, LogReadError};
 
 pub fn handle_request(
     process: &mut ImageDistributionProcess,
@@ -79,25 +79,18 @@ struct JobOutputReader<'a> {
 
 impl JobOutputReader<'_> {
     fn latest_run(&self, is_running: bool) -> Result<JobOutputPage, LogReadError> {
-        let chunk = retained_log::read_before(self.log, None)?;
-        let mut lines = self.job_lines(&chunk);
-        let is_start = |line: &ApplicationLogLine| {
-            has_marker(line, START_MARKER) || has_marker(line, START_FAILURE_MARKER)
-        };
-        lines.drain(..lines.iter().rposition(is_start).unwrap_or(0));
+        let chunk = retained::read_before(self.log, None)?;
+        let run = self.runs(&chunk).pop().unwrap_or_default();
         // lithos reports a run before it logs the start, so a run that has ended may be the previous one.
-        let is_end = |line: &ApplicationLogLine| {
-            has_marker(line, PROCESS_MARKER) || has_marker(line, START_FAILURE_MARKER)
-        };
-        if is_running && lines.iter().any(is_end) {
+        if is_running && run.exit.is_some() {
             return Ok(JobOutputPage::default());
         }
-        Ok(page(lines, chunk.end, false))
+        Ok(page(vec![run], chunk.end, false))
     }
 
     fn after(&self, start: LogPosition) -> Result<JobOutputPage, LogReadError> {
-        match retained_log::read_after(self.log, start) {
-            Ok(chunk) => Ok(page(self.job_lines(&chunk), chunk.end, chunk.has_more)),
+        match retained::read_after(self.log, start) {
+            Ok(chunk) => Ok(page(self.runs(&chunk), chunk.end, chunk.has_more)),
             Err(LogReadError::PositionLost) => {
                 let mut page = self.latest_run(false)?;
                 page.lines.insert(
@@ -110,28 +103,14 @@ impl JobOutputReader<'_> {
         }
     }
 
-    fn job_lines(&self, chunk: &LogChunk) -> Vec<ApplicationLogLine> {
-        let lines = chunk.lines().into_iter();
-        lines
-            .filter(|(_, text)| text.contains(self.job))
-            .map(|(_, text)| ApplicationLogLine::parse(&text, self.application))
-            .filter(|line| {
-                line.belongs_to(self.job) && self.instance.iter().all(|name| line.instance == *name)
-            })
-            .collect()
+    fn runs(&self, chunk: &LogChunk) -> Vec<InstanceRun> {
+        output_log::runs(&chunk.bytes, self.application, self.job, self.instance.as_deref())
     }
 }
 
-fn has_marker(line: &ApplicationLogLine, marker: &str) -> bool {
-    line.is_marker && line.text.starts_with(marker)
-}
-
-fn page(lines: Vec<ApplicationLogLine>, end: LogPosition, has_more: bool) -> JobOutputPage {
-    let output = lines
-        .into_iter()
-        .filter(|line| !line.is_marker || has_marker(line, START_FAILURE_MARKER));
+fn page(runs: Vec<InstanceRun>, end: LogPosition, has_more: bool) -> JobOutputPage {
     JobOutputPage {
-        lines: output.map(|line| line.text).collect(),
+        lines: runs.into_iter().flat_map(|run| run.output).collect(),
         cursor: Some(end.to_string()),
         has_more,
     }

@@ -12,7 +12,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use common::lithos_config::master::LithosDirectories;
-use common::lithos_config::output_log::{ARCHIVE_SUFFIX, rotated_path};
+use common::output_log::all_files;
 use serde_derive::{Deserialize, Serialize};
 use sys::fs::remove_tree;
 use sys::time::{MonotonicTime, UnixTime};
@@ -170,7 +170,6 @@ impl ApplicationRemovalTracker {
 fn delete_logs(application: &str) {
     let mut logs = vec![output_log::path(application)];
     logs.extend(request_log::path(application));
-    logs.extend(PageStore::of(application).map(|store| store.dir));
     // lithos' supervisor has its own log in the same directory.
     if application != "master" {
         logs.push(
@@ -179,13 +178,10 @@ fn delete_logs(application: &str) {
                 .join(format!("{application}.log")),
         );
     }
-    for log in logs {
-        let rotated = (1..).map(|number| rotated_path(&log, &number.to_string()));
-        let paths = rotated.take_while(|path| path.exists());
-        for path in paths.chain([rotated_path(&log, ARCHIVE_SUFFIX), log.clone()]) {
-            if let Err(e) = remove_tree(&path) {
-                log::warn!("cannot delete {}: {e}; delete it by hand", path.display());
-            }
+    let pages = PageStore::of(application).map(|store| store.dir);
+    for path in logs.iter().flat_map(|log| all_files(log)).chain(pages) {
+        if let Err(e) = remove_tree(&path) {
+            log::warn!("cannot delete {}: {e}; delete it by hand", path.display());
         }
     }
 }

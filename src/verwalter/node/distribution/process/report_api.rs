@@ -11,6 +11,7 @@ use common::application::process::{
 };
 use common::lithos_config::master::LithosDirectories;
 use common::lithos_config::{layers, set_aside};
+use common::output_log::retained;
 use serde::Deserialize as _;
 use serde_json::Value;
 use sys::fs::space;
@@ -296,11 +297,15 @@ fn job_output(report: &ApplicationReport, application: &str) -> BTreeMap<String,
     if jobs.is_empty() {
         return BTreeMap::new();
     }
-    let (log, _) =
-        common::lithos_config::output_log::read_end(&output_log::path(application), JOB_OUTPUT_SEARCH_BYTES)
-            .unwrap_or_default();
-    let log = String::from_utf8_lossy(&log);
-    let output = |name: &str| output_log::latest_run(&log, application, name, MAX_JOB_OUTPUT_LINES);
+    let log = retained::read_end(&output_log::path(application), JOB_OUTPUT_SEARCH_BYTES);
+    let log = log.map(|tail| tail.bytes).unwrap_or_default();
+    let output = |name: &str| {
+        let mut lines = output_log::runs(&log, application, name, None)
+            .pop()
+            .unwrap_or_default()
+            .output;
+        lines.split_off(lines.len().saturating_sub(MAX_JOB_OUTPUT_LINES))
+    };
     jobs.into_iter()
         .map(|(name, _)| (name.clone(), output(name)))
         .collect()

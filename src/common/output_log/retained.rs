@@ -6,11 +6,15 @@ use std::fs::{self, File};
 use std::hash::{DefaultHasher, Hasher};
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
-use std::{fmt, iter};
+use std::time::{Duration, Instant};
+use std::{fmt, thread};
 
-use common::lithos_config::output_log::{ARCHIVE_SUFFIX, MAX_PREFIXED_LINE_BYTES, rotated_path};
 use sys::fs::{FileLock, try_lock_file};
 
+use super::{ARCHIVE_SUFFIX, MAX_PREFIXED_LINE_BYTES, all_files, rotated_path};
+
+const ROTATION_TIMEOUT: Duration = Duration::from_secs(60);
+const ROTATION_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The most that one read returns. It bounds memory use, and the time for which the daemon's event loop blocks.
 pub const CHUNK_BYTES: u64 = 1 << 20;
 /// Number of bytes at the start of a file that identify it. They must include a timestamp.
@@ -80,9 +84,9 @@ impl fmt::Display for LogReadError {
     }
 }
 
-/// Consecutive complete lines. Only a line that is longer than a chunk is split.
+/// A part of the stream.
 pub struct LogChunk {
-    bytes: Vec<u8>,
+    pub bytes: Vec<u8>,
     pub start: LogPosition,
     pub end: LogPosition,
     /// Whether the stream continues in the direction of the read.
@@ -104,24 +108,18 @@ impl LogChunk {
     }
 }
 
-/// Returns the lines before `end`, or the last lines of the log.
+/// Returns the complete lines before `end`, or the last ones of the log. Only a line that is longer than a chunk is split.
 pub fn read_before(log: &Path, end: Option<LogPosition>) -> Result<LogChunk, LogReadError> {
     let files = LockedLogFiles::open(log)?;
     let end_offset = end.map_or(Ok(files.size), |end| files.offset_of(end))?;
-    let mut start = end_offset.saturating_sub(CHUNK_BYTES);
-    let mut bytes = files.read(start, end_offset - start)?;
+    let (start, mut bytes) = files.read_lines_before(end_offset, CHUNK_BYTES)?;
     if end.is_none() {
         remove_partial_last_line(&mut bytes);
-    }
-    let first_line_end = bytes.iter().position(|byte| *byte == b'\n').map(|end| end + 1);
-    if let Some(count) = first_line_end.filter(|end| start > 0 && *end < bytes.len()) {
-        bytes.drain(..count);
-        start += count as u64;
     }
     files.chunk(start, bytes, start > 0)
 }
 
-/// Returns the lines after `start`.
+/// Returns the complete lines after `start`.
 pub fn read_after(log: &Path, start: LogPosition) -> Result<LogChunk, LogReadError> {
     let files = LockedLogFiles::open(log)?;
     let start = files.offset_of(start)?;
@@ -129,6 +127,42 @@ pub fn read_after(log: &Path, start: LogPosition) -> Result<LogChunk, LogReadErr
     remove_partial_last_line(&mut bytes);
     let has_more = files.size - start > CHUNK_BYTES;
     files.chunk(start, bytes, has_more)
+}
+
+/// Returns the lines in the last `max_bytes` of the log, including an unfinished one.
+pub fn read_end(log: &Path, max_bytes: u64) -> Result<LogChunk, LogReadError> {
+    let files = LockedLogFiles::open(log)?;
+    let (start, bytes) = files.read_lines_before(files.size, max_bytes)?;
+    files.chunk(start, bytes, start > 0)
+}
+
+/// Returns the bytes after `start`, including an unfinished line. If that position is lost, the log was truncated or
+/// replaced, so the bytes start with its current file.
+pub fn read_appended(log: &Path, start: LogPosition) -> Result<LogChunk, LogReadError> {
+    let files = LockedLogFiles::open(log)?;
+    let current = files.files.iter().find(|file| file.path == log);
+    let start = match files.offset_of(start) {
+        Err(LogReadError::PositionLost) => current.map_or(files.size, |file| file.start),
+        start => start?,
+    };
+    files.chunk(
+        start,
+        files.read(start, CHUNK_BYTES)?,
+        files.size - start > CHUNK_BYTES,
+    )
+}
+
+/// Repeats `read` while lithos rotates the log.
+pub fn wait_for_rotation(
+    read: impl Fn() -> Result<LogChunk, LogReadError>,
+) -> Result<LogChunk, LogReadError> {
+    let deadline = Instant::now() + ROTATION_TIMEOUT;
+    loop {
+        match read() {
+            Err(LogReadError::Rotating) if Instant::now() < deadline => thread::sleep(ROTATION_POLL_INTERVAL),
+            result => return result,
+        }
+    }
 }
 
 fn remove_partial_last_line(bytes: &mut Vec<u8>) {
@@ -160,16 +194,9 @@ impl LockedLogFiles {
             Err(e) if e.kind() == io::ErrorKind::NotFound => None,
             file => Some(try_lock_file(file?, false)?.ok_or(LogReadError::Rotating)?),
         };
-        let numbered = (1..).map(|number: u32| rotated_path(log, &number.to_string()));
-        let mut rotated = Vec::from_iter(numbered.take_while(|path| path.exists()));
-        if rotated.is_empty() {
-            // Without rotation settings, lithos uses these names.
-            rotated = vec![rotated_path(log, "previous"), rotated_path(log, "first")];
-        }
         let archive = rotated_path(log, ARCHIVE_SUFFIX);
-        let paths = iter::once(archive.clone()).chain(rotated.into_iter().rev());
         let (mut files, mut start) = (Vec::new(), 0);
-        for path in paths.chain([log.into()]) {
+        for path in all_files(log) {
             let size = match fs::metadata(&path) {
                 Err(e) if e.kind() == io::ErrorKind::NotFound => 0,
                 metadata => metadata?.len(),
@@ -211,6 +238,18 @@ impl LockedLogFiles {
             }
         }
         Ok(bytes)
+    }
+
+    /// Reads at most `max_bytes` before the offset `end`, from the start of a line. Also returns their offset.
+    fn read_lines_before(&self, end: u64, max_bytes: u64) -> Result<(u64, Vec<u8>), LogReadError> {
+        let mut start = end.saturating_sub(max_bytes);
+        let mut bytes = self.read(start, end - start)?;
+        let first_line_end = bytes.iter().position(|byte| *byte == b'\n').map(|end| end + 1);
+        if let Some(count) = first_line_end.filter(|end| start > 0 && *end < bytes.len()) {
+            bytes.drain(..count);
+            start += count as u64;
+        }
+        Ok((start, bytes))
     }
 
     fn head_hash(&self, file: &LogFile, head_bytes: u64) -> Result<u64, LogReadError> {
@@ -313,6 +352,33 @@ mod tests {
         fs::write(&log, format!("{long}\nnew\n")).unwrap();
         let start = read_before(&log, None).unwrap().start;
         assert_eq!(texts(&read_after(&log, start).unwrap())[1], "old");
+    }
+
+    #[test]
+    fn every_appended_byte_is_read_once_across_rotations() {
+        let dir = TestTempDir::new();
+        let (log, copy) = (dir.0.join("a.log"), dir.0.join("a.log.1"));
+        let numbers = |range: std::ops::Range<u32>| String::from_iter(range.map(|n| format!("{n}\n")));
+        let mut position = read_end(&log, CHUNK_BYTES).unwrap().end;
+        let mut read = || {
+            let chunk = read_appended(&log, position).unwrap();
+            position = chunk.end;
+            String::from_utf8(chunk.bytes).unwrap()
+        };
+        assert_eq!(read(), "");
+        fs::write(&log, numbers(0..2)).unwrap();
+        assert_eq!(read(), numbers(0..2));
+        fs::write(&log, numbers(0..900)).unwrap();
+        assert_eq!(read(), numbers(2..900));
+        // lithos moves the start of the file to a copy, and cuts in the middle of a line.
+        fs::write(&copy, &numbers(0..990)[..3601]).unwrap();
+        fs::write(&log, &numbers(0..990)[3601..]).unwrap();
+        assert_eq!(read(), numbers(900..990));
+        assert_eq!(read(), "");
+        fs::remove_file(&log).unwrap();
+        assert_eq!(read(), "");
+        fs::write(&log, "unfinished").unwrap();
+        assert_eq!(read(), "unfinished");
     }
 
     #[test]
