@@ -291,3 +291,20 @@ END
     run -0 lithos_switch --master "$L/master.yaml" app stored.yaml
     [ "$(knots)" = "$before" ]
 }
+
+# bats test_tags=release,fixture:release-0_17_0
+@test "a container that the previous release started accepts exec" {
+    [ -d "$VAGGA_FIXTURES/release-0.17.0" ] || skip "this clone lacks the release's commit"
+    script web <<< 'exec sleep 1000'
+    echo 'web: {image: img.v1, config: /config/web.yaml}' | processes
+    echo 'allow-environ: true' >> "$L/sandboxes/app.yaml"
+    PATH=$VAGGA_FIXTURES/release-0.17.0/bin:$PATH start_tree
+    eventually running 1
+    before=$(knots)
+    kill_tree
+    start_tree
+    eventually lithos exec --master "$L/master.yaml" app/web true
+    run -7 lithos exec --master "$L/master.yaml" -u 5:6 -w /config -e A=b app/web sh -c 'echo "$(id -u):$(id -g) $PWD $A"; exit 7'
+    [ "$output" = '5:6 /config b' ]
+    [ "$(knots)" = "$before" ]
+}

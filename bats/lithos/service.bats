@@ -108,24 +108,6 @@ SH
     contains "$output" 'root on the host'
 }
 
-# bats test_tags=release,fixture:release-0_17_0
-@test "a container that the previous release started accepts exec" {
-    [ -d "$VAGGA_FIXTURES/release-0.17.0" ] || skip "this clone lacks the release's commit"
-    script web <<< 'exec sleep 1000'
-    entry web | processes
-    echo 'allow-environ: true' >> "$L/sandboxes/app.yaml"
-    PATH=$VAGGA_FIXTURES/release-0.17.0/bin:$PATH start_tree
-    eventually running 1
-    before=$(knots)
-    kill -KILL "$TREE"
-    wait "$TREE" || true
-    start_tree
-    eventually on exec app/web true
-    run -7 on exec -u 5:6 -w /config -e A=b app/web sh -c 'echo "$(id -u):$(id -g) $PWD $A"; exit 7'
-    [ "$output" = '5:6 /config b' ]
-    [ "$(knots)" = "$before" ]
-}
-
 @test "exec relays data, exit codes and signals, and leaves no process behind" {
     sleeper web 'kill-timeout: 600'
     { entry web 'instances: 2'; entry idle 'instances: 0'; } | processes

@@ -334,13 +334,14 @@ has_data() {
     vagga exec db touch /mark
     run -0 vagga up-tools -d
     lacks "$output" recreating
-    vagga stop -t 5
+    vagga --profile tools stop -t 5
+    [ -z "$(vagga ps -q)" ]
     vagga start db
     vagga exec db test -e /mark
-    vagga down
+    vagga --profile tools down
     "$VAGGA_FIXTURES/release-0.17.0/bin/vagga" up-tools -d
     [ "$(vagga exec -u 7:8 -w /data -e A=b db sh -c 'echo "$(id -u):$(id -g) $PWD $HOME $A"')" = '7:8 /data / b' ]
-    vagga down
+    vagga --profile tools down
     [ -z "$(vagga ps -q)" ]
 }
 
