@@ -1,10 +1,10 @@
 //! Handlers of the HTTP requests about alerts and silences.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
+use cluster::cantal::silences::CreateSilenceRequest;
 use cluster::http::{HttpRequest, HttpResponse};
-use cluster::monitoring::AgentMonitoringStatus;
+use cluster::monitoring::{AgentMonitoringStatus, MonitoringReport};
 use cluster::status_errors::{ReportedStatusError, StatusErrorKind};
 use cluster::{ClockReading, auth};
 use common::config::duration;
@@ -24,16 +24,6 @@ use crate::routes::AlertWriteEndpoint;
 use crate::state::MonitoringAgentState;
 
 #[derive(Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct CreateSilenceRequest {
-    pub duration: String,
-    #[serde(default)]
-    pub matchers: BTreeMap<String, String>,
-    #[serde(default)]
-    pub comment: String,
-}
-
-#[derive(Serialize, Deserialize)]
 pub struct CancelSilenceRequest {
     pub id: String,
 }
@@ -41,7 +31,8 @@ pub struct CancelSilenceRequest {
 /// The body of the `/v2/alerts` response.
 #[derive(Serialize, Deserialize)]
 pub struct AlertsResponse {
-    pub monitoring: AgentMonitoringStatus,
+    #[serde(flatten)]
+    pub report: MonitoringReport,
     pub rules: usize,
     pub alerts: Vec<ReportedAlert>,
     /// The alerts that are pending.
@@ -82,7 +73,7 @@ impl MonitoringAgentState {
         };
         // The conversion sorts the keys.
         HttpResponse::json(&json!(AlertsResponse {
-            monitoring,
+            report: MonitoringReport { monitoring },
             rules: self.alerts.rule_count(),
             alerts,
             waiting,

@@ -2,29 +2,28 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 
+use cluster::ClockReading;
+use cluster::cantal::peers::{GossipPeerJson, PeerListResponse, PendingPeerJson};
+use cluster::cantal::status::AgentStatusResponse;
 use cluster::http::{HttpRequest, HttpResponse, protect};
-use cluster::monitoring::MonitoringGaps;
-use cluster::{ClockReading, MachineId};
 use serde_derive::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 use sys::time::{UnixTime, millis};
 
 use crate::access::ProcessListAccessLevel;
 use crate::fan_out::{FanOutResponseFormat, FanOutTargetNode};
-use crate::gossip::{GossipPeerJson, GossipStateMachine};
+use crate::gossip::GossipStateMachine;
 use crate::graphql::{CantalGraphqlResolver, SCHEMA};
 use crate::page::serve_web_ui;
 use crate::prometheus::{self, ExpositionFormat};
 use crate::query::{
     LatestSeriesValue, LatestStateMetricValue, MetricQueryBudget, ParsedMetricQuery, QueryRequest,
-    QueryResponse, latest_value, list_metrics,
+    QueryResponse, evaluate, latest_state, latest_value, list_metrics,
 };
 use crate::routes::{CantalEndpoint, ROUTES};
 use crate::scan::{ExitedProcessCpuUsage, ProcessSnapshot};
 use crate::state::MonitoringAgentState;
-use crate::storage::HistorySaveStats;
 
 /// Maximum number of metric queries (entries of the `rules` object) in one request.
 const MAX_RULES: usize = 100;
@@ -39,45 +38,6 @@ pub enum AgentApiReply {
 }
 
 #[derive(Serialize, Deserialize)]
-pub struct PendingPeerJson {
-    pub addr: SocketAddr,
-    pub attempts: u32,
-}
-
-/// The body of the `/v2/status` response, which health checks poll frequently.
-///
-/// The fields are in alphabetical order, to match the key order of JSON objects that are built at run time.
-#[derive(Serialize, Deserialize)]
-pub struct AgentStatusResponse<'a> {
-    pub applications: usize,
-    pub boot_time: u64,
-    pub carbon: Json,
-    pub cluster_name: Option<&'a str>,
-    pub has_cluster_key: bool,
-    pub history_bytes: usize,
-    pub hostname: &'a str,
-    pub id: Option<MachineId>,
-    pub kernel: &'a str,
-    pub name: &'a str,
-    /// The subnets given with `--network`. `verwalter_ctl join` reads this field to configure a joining node
-    /// with the same subnets.
-    pub networks: Vec<String>,
-    pub num_peers: usize,
-    pub num_stale: usize,
-    pub processes: usize,
-    #[serde(rename = "scan_duration")]
-    pub scan_duration_ms: u64,
-    pub self_report: Cow<'a, Json>,
-    pub series: usize,
-    pub series_refused: u64,
-    pub startup_time: UnixTime,
-    pub storage: Option<HistorySaveStats>,
-    pub threads_report: Cow<'a, Json>,
-    pub time: UnixTime,
-    pub version: &'a str,
-}
-
-#[derive(Serialize, Deserialize)]
 pub struct ProcessListResponse<'a> {
     pub boot_time: u64,
     pub all: Vec<Cow<'a, ProcessSnapshot>>,
@@ -85,19 +45,6 @@ pub struct ProcessListResponse<'a> {
     pub ended: Option<ExitedProcessCpuUsage<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hidden: Option<&'a str>,
-}
-
-#[derive(Serialize, Deserialize)]
-pub struct PeerListResponse<'a> {
-    #[serde(borrow)]
-    pub peers: Vec<GossipPeerJson<'a>>,
-    pub pending: Vec<PendingPeerJson>,
-    pub startup_time: UnixTime,
-    /// True if the agent has a cluster key (the cluster's shared secret). `None` if the agent is not
-    /// in a cluster, in which case it is not possible to add nodes.
-    pub has_cluster_key: Option<bool>,
-    /// verwalter polls this list anyway, so it needs no second request.
-    pub monitoring_gaps: MonitoringGaps,
 }
 
 impl MonitoringAgentState {
@@ -269,7 +216,7 @@ impl MonitoringAgentState {
             .collect();
         let states = history
             .states()
-            .map(|(key, state)| LatestStateMetricValue::new(key, state, history.releases(), now));
+            .map(|(key, state)| latest_state(key, state, history.releases(), now));
         let states: Vec<LatestStateMetricValue> = states.collect();
         HttpResponse::formatted(&LatestMetricsResponse { metrics, states }, extension)
     }
@@ -300,7 +247,7 @@ impl MonitoringAgentState {
             Ok(json) => json,
             Err(e) => return HttpResponse::error(400, &format!("the request body is not valid JSON: {e}")),
         };
-        let request = serde_json::from_value::<QueryRequest<Json>>(json).ok();
+        let request = serde_json::from_value::<QueryRequest>(json).ok();
         let Some(QueryRequest { rules }) = request.filter(|request| request.rules.len() <= MAX_RULES) else {
             return HttpResponse::error(
                 400,
@@ -309,11 +256,11 @@ impl MonitoringAgentState {
                 ),
             );
         };
-        let (mut values, mut budget) = (BTreeMap::new(), MetricQueryBudget::new());
-        for (name, rule) in &rules {
-            let rule = ParsedMetricQuery::parse(rule, &budget);
-            match rule.and_then(|rule| rule.evaluate(&self.history, now, &mut budget)) {
-                Ok(result) => values.insert(name.as_str(), result),
+        let (mut values, mut budget) = (BTreeMap::new(), MetricQueryBudget::default());
+        for (name, rule) in rules {
+            let rule = ParsedMetricQuery::parse(&rule, &budget);
+            match rule.and_then(|rule| evaluate(&rule, &self.history, now, &mut budget)) {
+                Ok(result) => values.insert(name, result),
                 Err(reason) => return HttpResponse::error(400, &format!("{name}: {reason}")),
             };
         }

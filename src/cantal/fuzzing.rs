@@ -14,7 +14,7 @@ use sys::time::{MonotonicTime, UnixTime};
 
 use crate::alerts::config;
 use crate::history::{MetricHistory, MetricHistoryLimits};
-use crate::query::{MetricQueryBudget, ParsedMetricQuery};
+use crate::query::{MetricQueryBudget, ParsedMetricQuery, evaluate};
 
 const NOW: ClockReading = ClockReading {
     wall: UnixTime::from_millis(1_900_000_000_000),
@@ -59,9 +59,9 @@ pub fn query(bytes: &[u8]) {
         history.record(&[("state", "web")], MetricValue::State(scan, "sql".into()));
     }
     let rule: Json = serde_json::from_slice(bytes).unwrap_or_default();
-    let mut budget = MetricQueryBudget::new();
+    let mut budget = MetricQueryBudget::default();
     let rule = ParsedMetricQuery::parse(&rule, &budget);
-    if let Ok(result) = rule.and_then(|rule| rule.evaluate(&history, NOW, &mut budget)) {
+    if let Ok(result) = rule.and_then(|rule| evaluate(&rule, &history, NOW, &mut budget)) {
         assert!(serde_json::to_string(&result).is_ok());
     }
 }

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 
+use cluster::cantal::peers::RemoveHostRequest;
 use cluster::http::{HttpRequest, HttpResponse};
 use cluster::{ClockReading, auth};
 use serde_derive::{Deserialize, Serialize};
@@ -14,11 +15,6 @@ const NOT_IN_CLUSTER_MESSAGE: &str = "this agent is not in a cluster; start it w
 #[derive(Serialize, Deserialize)]
 pub struct AddHostRequest {
     pub addr: SocketAddr,
-}
-
-#[derive(Serialize, Deserialize)]
-pub struct RemoveHostRequest {
-    pub host: String,
 }
 
 impl MonitoringAgentState {

@@ -10,11 +10,11 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use cluster::ClockReading;
+use cluster::cantal::status::HistorySaveStats;
 use common::daemon::worker::{ForkedWorkerProcess, write_json_line};
-use serde_derive::{Deserialize, Serialize};
 use sys::fs::replace;
 use sys::poller::{EpollEventBuffer, EpollInterest, EpollPoller};
-use sys::time::{MonotonicTime, UnixTime, millis};
+use sys::time::{MonotonicTime, millis};
 
 use crate::gossip::SavedGossipPeers;
 use crate::history::MetricHistory;
@@ -30,20 +30,6 @@ const PEERS_FILE: &str = "peers.json";
 const ALERTS_FILE: &str = "alerts.json";
 const EVENTS_FILE: &str = "events.json";
 const SILENCES_FILE: &str = "silences.json";
-
-/// Statistics of the last successful save of the metric history, as shown in the `/status` response. The
-/// fields are in alphabetical order, like all other keys in that response.
-#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
-pub struct HistorySaveStats {
-    #[serde(rename = "duration")]
-    duration_ms: u64,
-    /// File size in bytes.
-    size: u64,
-    /// Completion time.
-    time: UnixTime,
-    /// Start time of the save. The file contains all samples up to this time.
-    timestamp: UnixTime,
-}
 
 /// Saves the peer list and the history, each only if given. Returns the size of the history file, or an error
 /// message for the log.

@@ -1,9 +1,10 @@
 //! Cluster building blocks shared by cantal and verwalter: node identity, clocks, authentication of packets
-//! and requests ([`ClusterKeyring`], [`auth`]), and the API client of the command-line tools
-//! ([`api_client`]).
+//! and requests ([`ClusterKeyring`], [`auth`]), the API client of the command-line tools
+//! ([`api_client`]), and the types of [`cantal`]'s API.
 
 pub mod api_client;
 pub mod auth;
+pub mod cantal;
 mod challenge;
 mod clock;
 pub mod graphql;

@@ -6,7 +6,12 @@ pub const CONFIG_DIR: &str = "/etc/cantal";
 pub const WEBHOOK_FILE_NAME: &str = "webhook";
 pub const HEARTBEAT_FILE_NAME: &str = "heartbeat";
 
-/// The field `monitoring` of `/v2/alerts`.
+/// The part of the `/v2/alerts` response that `verwalter setup` reads.
+#[derive(Serialize, Deserialize)]
+pub struct MonitoringReport {
+    pub monitoring: AgentMonitoringStatus,
+}
+
 #[derive(Debug, Serialize, Deserialize)]
 pub struct AgentMonitoringStatus {
     pub config: ConfigLoadStatus,

@@ -199,7 +199,7 @@ impl AlertRule {
 
 /// Returns the latest value of a gauge, or the rate per second of a counter.
 fn current_value(view: &TimeSeriesView<'_>, history: &MetricHistory, now: ClockReading) -> Option<f64> {
-    let number = |bits| MetricSampleValue::new(view.kind(), bits);
+    let number = |bits| view.kind().value(bits);
     let newest = number(view.last().0);
     if !matches!(newest, MetricSampleValue::Counter(_)) {
         return Some(newest.to_f64());

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use serde_derive::{Deserialize, Serialize};
+pub use cluster::cantal::silences::{AlertSilence, SilenceList};
 use sys::time::{MonotonicTime, UnixTime};
 
 use super::MonitoringAlert;
@@ -22,44 +22,16 @@ const SYNC_INTERVAL: Duration = Duration::from_secs(5);
 const MAX_SILENCES: usize = 100;
 const MAX_SILENCE_BYTES: usize = 600;
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AlertSilence {
-    pub id: String,
-    /// The values that an alert must have for `rule`, `node` or any of its labels. An empty map matches all
-    /// alerts.
-    pub matchers: BTreeMap<String, String>,
-    pub until: UnixTime,
-    pub comment: String,
-    pub is_cancelled: bool,
-}
-
-impl AlertSilence {
-    fn is_active(&self, now: UnixTime) -> bool {
-        !self.is_cancelled && now < self.until
-    }
-
-    /// `node` selects the affected node. That is the local node, unless the alert is about another one.
-    fn matches(&self, alert: &MonitoringAlert, local_names: &[String]) -> bool {
-        self.matchers
-            .iter()
-            .all(|(name, value)| match (name.as_str(), alert.key.get("machine")) {
-                ("node", Some(other_node)) => other_node == value,
-                ("node", None) => local_names.contains(value),
-                _ => alert.has_label(name, value),
-            })
-    }
-}
-
-/// The format of `silences.json` and of the requests in which agents exchange silences.
-#[derive(Debug, Default, Serialize, Deserialize)]
-pub struct SilenceList {
-    pub silences: Vec<AlertSilence>,
-}
-
-impl SilenceList {
-    pub fn to_json(&self) -> Vec<u8> {
-        serde_json::to_vec(self).unwrap_or_default()
-    }
+/// `node` selects the affected node. That is the local node, unless the alert is about another one.
+fn matches(silence: &AlertSilence, alert: &MonitoringAlert, local_names: &[String]) -> bool {
+    silence
+        .matchers
+        .iter()
+        .all(|(name, value)| match (name.as_str(), alert.key.get("machine")) {
+            ("node", Some(other_node)) => other_node == value,
+            ("node", None) => local_names.contains(value),
+            _ => alert.has_label(name, value),
+        })
 }
 
 /// The silences that an agent knows, by ID.
@@ -138,7 +110,7 @@ impl SilenceStore {
     ) -> Option<UnixTime> {
         let matching = self
             .active(now)
-            .filter(|silence| silence.matches(alert, local_names));
+            .filter(|silence| matches(silence, alert, local_names));
         matching.map(|silence| silence.until).max()
     }
 }

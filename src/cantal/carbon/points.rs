@@ -18,7 +18,6 @@ use super::applications::application_series;
 use super::config::CarbonConfig;
 use super::path::{sanitize_component, sanitize_path};
 use crate::history::{MetricHistory, SampleNumericType, SeriesOwner, TimeSeriesKey, TimeSeriesView};
-use crate::query::MetricSampleValue;
 
 /// A counter can be missing from this many scans, as while its files are replaced, without losing its increase.
 const MAX_GAP_SCANS: usize = 5;
@@ -202,7 +201,7 @@ fn window_value(view: &TimeSeriesView<'_>, window: CarbonExportScanRange) -> Opt
         .iter()
         .enumerate()
         .skip(window.newest)
-        .filter_map(|(index, bits)| Some((index, MetricSampleValue::new(kind, (*bits)?))));
+        .filter_map(|(index, bits)| Some((index, kind.value((*bits)?))));
     let (mut newer_index, mut newer) = present.next().filter(|(index, _)| *index <= window.oldest)?;
     let mut increase = 0.0;
     for (index, older) in present {

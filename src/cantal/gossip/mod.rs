@@ -41,7 +41,6 @@ use pending_addresses::PendingPeerAddresses;
 pub use packet::{GossipPacket, MAX_NAME_BYTES, MAX_PACKET_BYTES};
 pub use peers::{LIVENESS_TIMEOUT, PeerStatusChange};
 pub use saved_peers::SavedGossipPeers;
-pub use view::GossipPeerJson;
 
 use cluster::ClockReading;
 use cluster::subnet::{IpSubnet, is_public};

@@ -3,55 +3,13 @@
 use std::borrow::Cow;
 use std::net::SocketAddr;
 
-use cluster::ClockReading;
-use cluster::MachineId;
-use serde_derive::{Deserialize, Serialize};
-use sys::time::{MonotonicTime, UnixTime, millis};
+use cluster::cantal::peers::{GossipPeerJson, GossipStatusReportJson};
+use cluster::{ClockReading, MachineId};
+use sys::time::{MonotonicTime, millis};
 
 use super::GossipStateMachine;
 use super::packet::GossipStatusReport;
 use super::peers::{GossipPeer, RoundTripSample};
-
-/// A peer as the HTTP API reports it. All times are converted with this node's current clock.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct GossipPeerJson<'a> {
-    pub id: MachineId,
-    /// The time at which this node first learned of the peer.
-    pub known_since: UnixTime,
-    /// The address that this node currently uses for the peer.
-    pub primary_addr: Option<SocketAddr>,
-    /// All known addresses of the peer.
-    pub addresses: Cow<'a, [SocketAddr]>,
-    /// The peer's host name according to its kernel.
-    pub hostname: &'a str,
-    /// The host name under which web browsers can reach the peer.
-    pub name: &'a str,
-    /// True if the peer has sent a packet in the last 20 seconds and has not left.
-    pub is_alive: bool,
-    /// True if the peer announced in its last packet that it is leaving the cluster.
-    pub has_left: bool,
-    /// The time and destination address of the last ping to the peer.
-    pub last_probe: Option<(UnixTime, SocketAddr)>,
-    pub probes_sent: u64,
-    pub pings_received: u64,
-    pub pongs_received: u64,
-    /// The source address, time and round-trip time in milliseconds of the last pong from the peer.
-    pub last_roundtrip: Option<(SocketAddr, UnixTime, u64)>,
-    /// A round-trip measurement to the peer by another node: that node's address, the time, and the
-    /// round-trip time in milliseconds.
-    pub random_peer_roundtrip: Option<(SocketAddr, UnixTime, u64)>,
-    /// The time and contents of the peer's latest status report. The report came either from the peer itself
-    /// or through another node.
-    pub report: Option<(UnixTime, GossipStatusReportJson)>,
-    /// The time of the last packet received directly from the peer.
-    pub last_report_direct: Option<UnixTime>,
-}
-
-/// A peer's gossip status report as the HTTP API shows it.
-#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
-pub struct GossipStatusReportJson {
-    pub peers: u32,
-}
 
 impl GossipStateMachine {
     /// Returns the peers for the HTTP API. Peers whose names are still unknown are omitted, because clients

@@ -5,12 +5,13 @@ use std::sync::LazyLock;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use cluster::ClockReading;
+use cluster::cantal::peers::GossipPeerJson;
 use cluster::graphql::{GraphqlFieldResolver, GraphqlSchema, SelectedGraphqlField};
 use serde_json::{Value as Json, json};
 use sys::time::millis;
 
 use crate::access::ProcessListAccessLevel;
-use crate::gossip::{GossipPeerJson, GossipStateMachine};
+use crate::gossip::GossipStateMachine;
 use crate::scan::ProcessSnapshot;
 use crate::state::MonitoringAgentState;
 

@@ -9,19 +9,11 @@ use std::collections::{HashMap, VecDeque};
 use std::rc::Rc;
 
 use super::samples::{CompressedMetricSamples, SampleNumericType};
-use super::{SeriesEvictionClass, TimeSeriesKey};
+use super::{GaugeBucketStatistic, SeriesEvictionClass, TimeSeriesKey};
 
 /// When the memory limit is exceeded, old buckets are dropped only from series that have more than this many
 /// buckets.
 const MIN_BUCKETS_TO_TRIM: u64 = 60;
-
-/// The statistic to read from each bucket of a downsampled gauge.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum GaugeBucketStatistic {
-    Mean,
-    Min,
-    Max,
-}
 
 /// Running count, sum, minimum and maximum of the samples in the current bucket.
 #[derive(Debug, Clone, Copy, Default)]

@@ -9,9 +9,7 @@
 
 mod byte_queue;
 mod downsampled;
-mod key;
 mod month;
-mod owner;
 mod persistence;
 mod releases;
 mod samples;
@@ -22,14 +20,17 @@ use std::collections::{HashMap, VecDeque};
 use std::rc::Rc;
 use std::time::Duration;
 
+pub use downsampled::DownsampledHistory;
 use downsampled::GaugeBucketAccumulator;
-pub use downsampled::{DownsampledHistory, GaugeBucketStatistic};
-pub use key::TimeSeriesKey;
-pub use owner::{RELEASE_LABEL, SeriesOwner, label_values};
 pub use releases::ReleaseHistory;
 use samples::CompressedMetricSamples;
-pub use samples::{SampleNumericType, counter_increase};
+pub use samples::SampleNumericType;
 
+use cluster::cantal::key;
+pub use cluster::cantal::key::TimeSeriesKey;
+pub use cluster::cantal::owner::{RELEASE_LABEL, SeriesOwner, label_values};
+use cluster::cantal::result::counter_increase;
+pub use cluster::cantal::rule::GaugeBucketStatistic;
 use common::metrics::values::MetricValue;
 use sys::time::{MonotonicTime, UnixTime};
 

@@ -5,8 +5,11 @@
 
 use std::collections::HashMap;
 
-use super::downsampled::{DownsampledHistory, GaugeBucketAccumulator, GaugeBucketStatistic};
-use super::{SampleNumericType, SeriesEvictionClass, SeriesOwner, TimeSeriesKey, counter_increase};
+use super::downsampled::{DownsampledHistory, GaugeBucketAccumulator};
+use super::{
+    GaugeBucketStatistic, SampleNumericType, SeriesEvictionClass, SeriesOwner, TimeSeriesKey,
+    counter_increase,
+};
 
 const BUCKET_DURATION_MS: i64 = 3_600_000;
 /// A reboot starts an additional bucket, so there is one spare day.

@@ -14,6 +14,7 @@
 //! metrics, is multiplied by 1000 to get an integer. Any other float is stored as a raw value, and the next
 //! delta is relative to the last sample that had an integer form.
 
+use cluster::cantal::result::MetricSampleValue;
 use std::convert::Infallible;
 
 use minicbor::encode::Error;
@@ -32,12 +33,14 @@ pub enum SampleNumericType {
     Float,
 }
 
-/// A counter that has dropped by an eighth or more was reset to zero. A smaller drop corrects the old value.
-pub fn counter_increase(old: u64, new: u64) -> u64 {
-    match new.checked_sub(old) {
-        Some(increase) => increase,
-        None if new > old - old / 8 => 0,
-        None => new,
+impl SampleNumericType {
+    /// Converts the raw bits of a stored sample.
+    pub fn value(self, bits: u64) -> MetricSampleValue {
+        match self {
+            SampleNumericType::Counter => MetricSampleValue::Counter(bits),
+            SampleNumericType::Integer => MetricSampleValue::Integer(bits as i64),
+            SampleNumericType::Float => MetricSampleValue::Float(f64::from_bits(bits)),
+        }
     }
 }
 

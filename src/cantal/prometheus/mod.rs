@@ -24,7 +24,7 @@ use std::hash::{Hash, Hasher};
 use common::metrics::meta::BUCKET_LABEL;
 
 use crate::history::{MetricHistory, SampleNumericType, SeriesOwner, TimeSeriesKey};
-use crate::query::{MetricSampleValue, describe};
+use crate::query::describe;
 use crate::scan::{MetricScanner, ProcessSnapshot};
 use families::{MetricFamilies, sanitize_name, write_labels};
 use histograms::HistogramFamilies;
@@ -283,7 +283,7 @@ fn add_series(
             // instead. Only the periodic metric scan can determine whether the counter was really reset.
             let live_value =
                 live_value.filter(|live_value| *live_value != 0.0 || kind != SampleNumericType::Counter);
-            let value = live_value.unwrap_or_else(|| MetricSampleValue::new(kind, view.last().0).to_f64());
+            let value = live_value.unwrap_or_else(|| kind.value(view.last().0).to_f64());
             families.add_line(family_index, labels, value / metric.divisor);
         }
     }

@@ -1,261 +1,114 @@
-//! Evaluates queries against the metric history. [`rule`] parses a query and [`budget`] limits its cost.
+//! Evaluates queries against the metric history. [`cluster::cantal`] has the types of queries and results.
 //!
 //! All series share the same sample timestamps, so any series can be added together. If a series has no
 //! sample at some timestamp, the sum for that timestamp omits the series. Samples and timestamps are always
 //! ordered newest first.
 
-mod budget;
 mod descriptions;
 mod names;
 mod releases;
-mod rule;
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeMap;
 
-use serde_derive::{Deserialize, Serialize};
-
-pub use budget::MetricQueryBudget;
 use cluster::ClockReading;
+pub use cluster::cantal::budget::MetricQueryBudget;
+pub use cluster::cantal::result::{
+    LatestSeriesValue, LatestStateMetricValue, MetricQueryResult, MetricSampleValue, QueryResponse,
+    QueryResultSeries,
+};
+pub use cluster::cantal::rule::{
+    ParsedMetricQuery, QueriedMetricDataset, QueryRequest, QuerySampleSelector, SeriesLabelFilter,
+    SeriesTransformFunction,
+};
 pub use descriptions::{describe, described_metrics, is_byte_metric};
 pub use names::list_metrics;
-pub use rule::{
-    ParsedMetricQuery, QueriedMetricDataset, QuerySampleSelector, SeriesLabelFilter, SeriesTransformFunction,
-};
 use sys::time::UnixTime;
 
 use crate::history::{
-    DownsampledHistory, GaugeBucketStatistic, MetricHistory, RELEASE_LABEL, ReleaseHistory,
-    SampleNumericType, SeriesOwner, StateMetricSample, TimeSeriesKey, TimeSeriesView, counter_increase,
-    label_values,
+    DownsampledHistory, GaugeBucketStatistic, MetricHistory, RELEASE_LABEL, ReleaseHistory, SeriesOwner,
+    StateMetricSample, TimeSeriesKey, TimeSeriesView, label_values,
 };
 use releases::release_of;
 
-/// The numeric value of one sample. It is serialized as a plain JSON number.
-#[derive(Debug, Clone, Copy, PartialEq, Serialize)]
-#[serde(untagged)]
-pub enum MetricSampleValue {
-    /// A monotonically increasing counter.
-    Counter(u64),
-    /// An integer gauge.
-    Integer(i64),
-    /// A floating-point gauge, or a computed rate.
-    Float(f64),
-}
-
-/// One series in a query result. Its samples are ordered newest first and aligned with the timestamps of the
-/// result. A recently created series has fewer samples than there are timestamps.
-#[derive(Debug, PartialEq, Serialize, Deserialize)]
-pub struct QueryResultSeries {
-    /// Labels of the series. If the series is a sum of other series, the labels by which they were grouped.
-    pub key: TimeSeriesKey,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub owner: Option<SeriesOwner<String>>,
-    /// Sample values. Missing samples are serialized as `null`.
-    pub values: Vec<Option<MetricSampleValue>>,
-}
-
-/// The latest value of a series, or its change over a period.
-#[derive(Debug, PartialEq, Serialize, Deserialize)]
-pub struct LatestSeriesValue {
-    /// Labels of the series.
-    pub key: TimeSeriesKey,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub owner: Option<SeriesOwner<String>>,
-    /// The latest value of the series. If the query asks for the change over a period, the amount of that
-    /// change.
-    pub value: MetricSampleValue,
-    /// Time of the latest sample.
-    pub time: UnixTime,
-    /// For a difference query, the time of the oldest sample used.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub since: Option<UnixTime>,
-}
-
-/// The latest value of a state metric. A state metric is a string in which an application reports its current
-/// activity.
-#[derive(Debug, PartialEq, Serialize, Deserialize)]
-pub struct LatestStateMetricValue {
-    /// Labels that identify the state metric and its process.
-    pub key: TimeSeriesKey,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub owner: Option<SeriesOwner<String>>,
-    /// The state text reported by the application.
-    pub text: String,
-    /// Time at which the state was entered, or 0 if no state is set.
-    pub since: UnixTime,
-    /// Time at which the state was last observed.
-    pub time: UnixTime,
-}
-
-/// The result of one metric query.
-#[derive(Debug, PartialEq, Serialize, Deserialize)]
-#[serde(untagged)]
-pub enum MetricQueryResult {
-    /// Sample history of the matching series.
-    Series {
-        times: Vec<UnixTime>,
-        /// The matching series, in unspecified order.
-        series: Vec<QueryResultSeries>,
-        /// Whether the query added up all matching series. If so, the result has at most one series.
-        #[serde(skip)]
-        is_sum: bool,
-    },
-    /// One value for each matching series.
-    LatestValues {
-        /// The values, in unspecified order.
-        tips: Vec<LatestSeriesValue>,
-    },
-    /// The matching state metrics, which are strings in which applications report their current activity.
-    States {
-        /// The states, in unspecified order.
-        states: Vec<LatestStateMetricValue>,
-    },
-}
-
-/// The body of a `/v2/query` request. The agent reads each rule with [`ParsedMetricQuery::parse`].
-#[derive(Serialize, Deserialize)]
-pub struct QueryRequest<Rule> {
-    pub rules: BTreeMap<String, Rule>,
-}
-
-/// The body of a `/v2/query` response, with the result of each rule.
-#[derive(Serialize, Deserialize)]
-pub struct QueryResponse<Results = BTreeMap<String, MetricQueryResult>> {
-    pub values: Results,
-}
-
-impl<'de> serde::Deserialize<'de> for MetricSampleValue {
-    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<MetricSampleValue, D::Error> {
-        // A value that is not finite was serialized as null.
-        let Some(number) = Option::<serde_json::Number>::deserialize(deserializer)? else {
-            return Ok(MetricSampleValue::Float(f64::NAN));
-        };
-        Ok(match (number.as_u64(), number.as_i64()) {
-            (Some(count), _) => MetricSampleValue::Counter(count),
-            (None, Some(level)) => MetricSampleValue::Integer(level),
-            (None, None) => MetricSampleValue::Float(number.as_f64().unwrap_or(f64::NAN)),
-        })
+/// Creates a query result item from a state metric that is stored in the history.
+pub fn latest_state(
+    key: TimeSeriesKey,
+    state: &StateMetricSample,
+    releases: &ReleaseHistory,
+    now: ClockReading,
+) -> LatestStateMetricValue {
+    LatestStateMetricValue {
+        owner: releases
+            .owner_at(&key, state.last_seen.as_millis() as i64)
+            .map(SeriesOwner::into_owned),
+        key,
+        text: state.text.clone(),
+        since: state.since,
+        time: now.to_wall_time(state.last_seen),
     }
 }
 
-impl MetricQueryResult {
-    pub fn series(&self) -> &[QueryResultSeries] {
-        match self {
-            MetricQueryResult::Series { series, .. } => series,
-            _ => &[],
-        }
+/// Evaluates `query` at time `now`. Returns an error message if the query is invalid or exceeds `budget`.
+pub fn evaluate(
+    query: &ParsedMetricQuery,
+    history: &MetricHistory,
+    now: ClockReading,
+    budget: &mut MetricQueryBudget,
+) -> Result<MetricQueryResult, String> {
+    QueryEvaluation {
+        query,
+        history,
+        now,
+        budget,
     }
+    .run()
 }
 
-impl MetricSampleValue {
-    /// Converts the raw bits of a stored sample.
-    pub fn new(kind: SampleNumericType, bits: u64) -> MetricSampleValue {
-        match kind {
-            SampleNumericType::Counter => MetricSampleValue::Counter(bits),
-            SampleNumericType::Integer => MetricSampleValue::Integer(bits as i64),
-            SampleNumericType::Float => MetricSampleValue::Float(f64::from_bits(bits)),
-        }
-    }
-
-    /// Converts the value to `f64`, which may lose precision.
-    pub fn to_f64(self) -> f64 {
-        match self {
-            MetricSampleValue::Counter(n) => n as f64,
-            MetricSampleValue::Integer(n) => n as f64,
-            MetricSampleValue::Float(n) => n,
-        }
-    }
-
-    fn plus(self, other: MetricSampleValue) -> MetricSampleValue {
-        match (self, other) {
-            (MetricSampleValue::Counter(a), MetricSampleValue::Counter(b)) => {
-                MetricSampleValue::Counter(a.saturating_add(b))
-            }
-            (MetricSampleValue::Integer(a), MetricSampleValue::Integer(b)) => {
-                MetricSampleValue::Integer(a.saturating_add(b))
-            }
-            (a, b) => MetricSampleValue::Float(a.to_f64() + b.to_f64()),
-        }
-    }
-
-    /// Returns the change since the earlier sample `before`.
-    pub fn change_since(self, before: MetricSampleValue) -> MetricSampleValue {
-        match (self, before) {
-            (MetricSampleValue::Counter(new), MetricSampleValue::Counter(old)) => {
-                MetricSampleValue::Counter(counter_increase(old, new))
-            }
-            (MetricSampleValue::Integer(new), MetricSampleValue::Integer(old)) => {
-                MetricSampleValue::Integer(new.saturating_sub(old))
-            }
-            (new, old) => MetricSampleValue::Float(new.to_f64() - old.to_f64()),
-        }
-    }
+struct QueryEvaluation<'a> {
+    query: &'a ParsedMetricQuery,
+    history: &'a MetricHistory,
+    now: ClockReading,
+    budget: &'a mut MetricQueryBudget,
 }
 
-impl LatestStateMetricValue {
-    /// Creates a query result item from a state metric that is stored in the history.
-    pub fn new(
-        key: TimeSeriesKey,
-        state: &StateMetricSample,
-        releases: &ReleaseHistory,
-        now: ClockReading,
-    ) -> LatestStateMetricValue {
-        LatestStateMetricValue {
-            owner: releases
-                .owner_at(&key, state.last_seen.as_millis() as i64)
-                .map(SeriesOwner::into_owned),
-            key,
-            text: state.text.clone(),
-            since: state.since,
-            time: now.to_wall_time(state.last_seen),
-        }
-    }
-}
-
-impl ParsedMetricQuery {
-    /// Evaluates the query at time `now`. Returns an error message if the query is invalid or exceeds
-    /// `budget`.
-    pub fn evaluate(
-        &self,
-        history: &MetricHistory,
-        now: ClockReading,
-        budget: &mut MetricQueryBudget,
-    ) -> Result<MetricQueryResult, String> {
-        let downsampled = match self.source {
+impl QueryEvaluation<'_> {
+    fn run(&mut self) -> Result<MetricQueryResult, String> {
+        let QueryEvaluation { history, now, .. } = *self;
+        let downsampled = match self.query.source {
             QueriedMetricDataset::Day(statistic) => Some((history.day(), statistic)),
             QueriedMetricDataset::Month(statistic) => Some((history.month(), statistic)),
             QueriedMetricDataset::Fine | QueriedMetricDataset::States => None,
         };
         if let Some((tier, statistic)) = downsampled {
-            return self.evaluate_downsampled(tier, statistic, history, now, budget);
+            return self.evaluate_downsampled(tier, statistic);
         }
-        if self.source == QueriedMetricDataset::States {
-            let found = self.filter_matching(history.states(), |(key, _)| key, history, budget)?;
+        if self.query.source == QueriedMetricDataset::States {
+            let found = self.filter_matching(history.states(), |(key, _)| key)?;
             let states = found
                 .into_iter()
-                .map(|(key, state)| LatestStateMetricValue::new(key, state, history.releases(), now))
-                .filter(|state| self.condition.matches(&state.key, release_of(&state.owner)));
+                .map(|(key, state)| latest_state(key, state, history.releases(), now))
+                .filter(|state| self.query.condition.matches(&state.key, release_of(&state.owner)));
             return Ok(MetricQueryResult::States {
                 states: states.collect(),
             });
         }
         let times: Vec<UnixTime> = history.times().map(|at| now.signed_to_wall_time(at)).collect();
-        let count = self.extract.sample_count(&times);
+        let count = sample_count(self.query.extract, &times);
         // A query for a time range omits series that ended before the range began.
-        let max_age = match self.extract {
+        let max_age = match self.query.extract {
             QuerySampleSelector::Latest | QuerySampleSelector::Difference(_) => u64::MAX,
             QuerySampleSelector::Samples(_) | QuerySampleSelector::Time(_) => count as u64,
         };
         let present = history.series().filter(|view| view.last().1 < max_age);
-        let found = self.filter_matching(present, |view| view.key(), history, budget)?;
-        match self.extract {
+        let found = self.filter_matching(present, |view| view.key())?;
+        match self.query.extract {
             QuerySampleSelector::Latest => {
                 return self.latest_values_result(found.iter().filter_map(|view| latest_value(view, &times)));
             }
             QuerySampleSelector::Difference(max_samples) => {
-                budget.consume(found.len(), max_samples.min(times.len()))?;
+                self.budget.consume(found.len(), max_samples.min(times.len()))?;
                 return self.latest_values_result(
                     found
                         .iter()
@@ -263,25 +116,19 @@ impl ParsedMetricQuery {
                 );
             }
             QuerySampleSelector::Samples(_) | QuerySampleSelector::Time(_) => {
-                budget.consume(found.len(), count)?
+                self.budget.consume(found.len(), count)?
             }
         }
         let series = found.iter().map(|view| {
             let samples = view.samples(count).into_iter();
-            let values = samples.map(|bits| bits.map(|bits| MetricSampleValue::new(view.kind(), bits)));
+            let values = samples.map(|bits| bits.map(|bits| view.kind().value(bits)));
             QueryResultSeries {
                 key: view.key().clone(),
                 owner: view.owner().map(SeriesOwner::into_owned),
                 values: values.collect(),
             }
         });
-        self.apply_functions(
-            &Vec::from_iter(history.times().take(count)),
-            series.collect(),
-            history,
-            now,
-            budget,
-        )
+        self.apply_functions(&Vec::from_iter(history.times().take(count)), series.collect())
     }
 
     /// Returns the items whose key matches the query's condition in at least one release.
@@ -289,20 +136,20 @@ impl ParsedMetricQuery {
         &self,
         items: impl Iterator<Item = T>,
         key: impl Fn(&T) -> &TimeSeriesKey,
-        history: &MetricHistory,
-        budget: &MetricQueryBudget,
     ) -> Result<Vec<T>, String> {
         let mut found = Vec::new();
         // Check the CPU time limit only every few items, because reading the clock costs more than evaluating
         // a simple filter condition.
-        let check_interval = (1024 / self.condition.cost()).max(1);
-        let uses_release = self.condition.uses_label(RELEASE_LABEL);
+        let check_interval = (1024 / self.query.condition.cost()).max(1);
+        let uses_release = self.query.condition.uses_label(RELEASE_LABEL);
         for (number, item) in items.enumerate() {
             if number % check_interval == 0 {
-                budget.check_deadline()?;
+                self.budget.check_deadline()?;
             }
-            let matches = |release| self.condition.matches(key(&item), release);
-            if matches(None) || uses_release && history.releases().all_of(key(&item)).map(Some).any(matches) {
+            let matches = |release| self.query.condition.matches(key(&item), release);
+            if matches(None)
+                || uses_release && self.history.releases().all_of(key(&item)).map(Some).any(matches)
+            {
                 found.push(item);
             }
         }
@@ -310,45 +157,35 @@ impl ParsedMetricQuery {
     }
 
     fn apply_functions(
-        &self,
+        &mut self,
         monotonic_times: &[i64],
         series: Vec<QueryResultSeries>,
-        history: &MetricHistory,
-        now: ClockReading,
-        budget: &mut MetricQueryBudget,
     ) -> Result<MetricQueryResult, String> {
-        let times = monotonic_times.iter().map(|at| now.signed_to_wall_time(*at));
+        let times = monotonic_times.iter().map(|at| self.now.signed_to_wall_time(*at));
         let mut samples: TimestampedSeries = (times.collect(), series);
-        let mut functions = self.functions.iter().peekable();
+        let mut functions = self.query.functions.iter().peekable();
         if self.uses_release() {
             // Rates come first, so that the increase at the boundary of two releases is not lost.
             if let Some(function) = functions.next_if_eq(&&SeriesTransformFunction::Derivative) {
                 samples = apply(samples, function);
             }
-            samples.1 = self.split_by_release(samples.1, monotonic_times, history.releases(), budget)?;
+            samples.1 = self.split_by_release(samples.1, monotonic_times)?;
         }
         for function in functions {
-            budget.check_deadline()?;
+            self.budget.check_deadline()?;
             samples = apply(samples, function);
         }
-        let ((times, series), is_sum) = (samples, self.functions.contains(&SeriesTransformFunction::Sum));
-        Ok(MetricQueryResult::Series {
-            times,
-            series,
-            is_sum,
-        })
+        let (times, series) = samples;
+        Ok(MetricQueryResult::Series { times, series })
     }
 
     fn evaluate_downsampled(
-        &self,
+        &mut self,
         tier: &DownsampledHistory,
         statistic: GaugeBucketStatistic,
-        history: &MetricHistory,
-        now: ClockReading,
-        budget: &mut MetricQueryBudget,
     ) -> Result<MetricQueryResult, String> {
         if matches!(
-            self.extract,
+            self.query.extract,
             QuerySampleSelector::Latest | QuerySampleSelector::Difference(_)
         ) {
             return Err(
@@ -356,36 +193,38 @@ impl ParsedMetricQuery {
                     .into(),
             );
         }
-        let times: Vec<UnixTime> = tier.times().map(|at| now.signed_to_wall_time(at)).collect();
-        let count = self.extract.sample_count(&times);
-        let found = self.filter_matching(tier.keys(), |key| key, history, budget)?;
-        budget.consume(found.len(), count)?;
+        let times: Vec<UnixTime> = tier.times().map(|at| self.now.signed_to_wall_time(at)).collect();
+        let count = sample_count(self.query.extract, &times);
+        let found = self.filter_matching(tier.keys(), |key| key)?;
+        self.budget.consume(found.len(), count)?;
         let bucket_times = Vec::from_iter(tier.times().take(count));
         let series = found.into_iter().filter_map(|key| {
             let (kind, values) = tier.samples(&key, statistic, count)?;
-            let number = |bits: Option<u64>| bits.map(|bits| MetricSampleValue::new(kind, bits));
+            let number = |bits: Option<u64>| bits.map(|bits| kind.value(bits));
             let latest = values
                 .iter()
                 .zip(&bucket_times)
                 .find(|(value, _)| value.is_some());
-            let owner = history
+            let owner = self
+                .history
                 .releases()
                 .owner_at(&key, latest.map_or(i64::MIN, |(_, time)| *time))
                 .map(SeriesOwner::into_owned);
             let values = values.into_iter().map(number).collect();
             Some(QueryResultSeries { key, owner, values })
         });
-        self.apply_functions(&bucket_times, series.collect(), history, now, budget)
+        let series = series.collect();
+        self.apply_functions(&bucket_times, series)
     }
 
     fn latest_values_result(
         &self,
         latest_values_result: impl Iterator<Item = LatestSeriesValue>,
     ) -> Result<MetricQueryResult, String> {
-        match self.functions.first() {
+        match self.query.functions.first() {
             None => Ok(MetricQueryResult::LatestValues {
                 tips: latest_values_result
-                    .filter(|tip| self.condition.matches(&tip.key, release_of(&tip.owner)))
+                    .filter(|tip| self.query.condition.matches(&tip.key, release_of(&tip.owner)))
                     .collect(),
             }),
             Some(_) => Err(
@@ -395,18 +234,16 @@ impl ParsedMetricQuery {
     }
 }
 
-impl QuerySampleSelector {
-    /// Returns the number of most recent samples that this selector takes. `times` holds the sample
-    /// timestamps, newest first.
-    fn sample_count(self, times: &[UnixTime]) -> usize {
-        match self {
-            QuerySampleSelector::Latest | QuerySampleSelector::Difference(_) => 0,
-            QuerySampleSelector::Samples(count) => count.min(times.len()),
-            QuerySampleSelector::Time(span) => {
-                let newest = times.first().copied().unwrap_or_default();
-                let enough = times.iter().position(|at| newest.duration_since(*at) >= span);
-                enough.map_or(times.len(), |at| at + 1)
-            }
+/// Returns the number of most recent samples that `selector` takes. `times` holds the sample
+/// timestamps, newest first.
+fn sample_count(selector: QuerySampleSelector, times: &[UnixTime]) -> usize {
+    match selector {
+        QuerySampleSelector::Latest | QuerySampleSelector::Difference(_) => 0,
+        QuerySampleSelector::Samples(count) => count.min(times.len()),
+        QuerySampleSelector::Time(span) => {
+            let newest = times.first().copied().unwrap_or_default();
+            let enough = times.iter().position(|at| newest.duration_since(*at) >= span);
+            enough.map_or(times.len(), |at| at + 1)
         }
     }
 }
@@ -417,7 +254,7 @@ pub fn latest_value(view: &TimeSeriesView<'_>, times: &[UnixTime]) -> Option<Lat
     Some(LatestSeriesValue {
         key: view.key().clone(),
         owner: view.owner().map(SeriesOwner::into_owned),
-        value: MetricSampleValue::new(view.kind(), bits),
+        value: view.kind().value(bits),
         time: *times.get(usize::try_from(age).ok()?)?,
         since: None,
     })
@@ -431,8 +268,7 @@ fn difference(
     times: &[UnixTime],
 ) -> Option<LatestSeriesValue> {
     let samples = view.samples(max_samples.saturating_add(1)).into_iter().zip(times);
-    let present =
-        samples.filter_map(|(bits, time)| Some((MetricSampleValue::new(view.kind(), bits?), *time)));
+    let present = samples.filter_map(|(bits, time)| Some((view.kind().value(bits?), *time)));
     let present: Vec<(MetricSampleValue, UnixTime)> = present.collect();
     let steps = present
         .windows(2)

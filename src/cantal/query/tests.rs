@@ -44,10 +44,12 @@ fn history() -> MetricHistory {
 
 fn run_query(condition: Json, extract: Json, functions: Json) -> Json {
     let rule = json!({"series": {"source": "Fine", "condition": condition}, "extract": extract, "functions": functions});
-    let result =
-        ParsedMetricQuery::parse(&rule, &budget(100))
-            .unwrap()
-            .evaluate(&history(), NOW, &mut budget(100));
+    let result = evaluate(
+        &ParsedMetricQuery::parse(&rule, &budget(100)).unwrap(),
+        &history(),
+        NOW,
+        &mut budget(100),
+    );
     result.map_or_else(
         |e| json!({ "error": e }),
         |result| serde_json::to_value(result).unwrap(),
@@ -96,7 +98,7 @@ fn omits_series_that_ended_before_the_range() {
     let count = |samples: u64| {
         let rule = json!({"series": {"source": "Fine", "condition": ["Has", "pid"]}, "extract": ["HistoryByNum", samples], "functions": []});
         let rule = ParsedMetricQuery::parse(&rule, &budget(100)).unwrap();
-        match rule.evaluate(&history, NOW, &mut budget(100)) {
+        match evaluate(&rule, &history, NOW, &mut budget(100)) {
             Ok(MetricQueryResult::Series { series, .. }) => series.len(),
             other => panic!("{other:?}"),
         }
@@ -139,10 +141,13 @@ fn returns_latest_values_and_differences() {
 #[test]
 fn states_are_queried_with_tip_source() {
     let rule = json!({"series": {"source": "Tip", "condition": ["Has", "pid"]}, "extract": ["Tip"], "functions": []});
-    let result = ParsedMetricQuery::parse(&rule, &budget(100))
-        .unwrap()
-        .evaluate(&history(), NOW, &mut budget(100))
-        .unwrap();
+    let result = evaluate(
+        &ParsedMetricQuery::parse(&rule, &budget(100)).unwrap(),
+        &history(),
+        NOW,
+        &mut budget(100),
+    )
+    .unwrap();
     let MetricQueryResult::States { states } = result else {
         panic!("{result:?}")
     };
@@ -159,10 +164,13 @@ fn states_are_queried_with_tip_source() {
 #[test]
 fn handles_oversized_queries_empty_results_and_counter_corrections() {
     let all = json!({"series": {"source": "Fine", "condition": ["Has", "pid"]}, "extract": ["HistoryByNum", 5], "functions": []});
-    let refused = ParsedMetricQuery::parse(&all, &budget(14))
-        .unwrap()
-        .evaluate(&history(), NOW, &mut budget(14))
-        .unwrap_err();
+    let refused = evaluate(
+        &ParsedMetricQuery::parse(&all, &budget(14)).unwrap(),
+        &history(),
+        NOW,
+        &mut budget(14),
+    )
+    .unwrap_err();
     assert!(
         refused.starts_with("the query is too large (3 series with 5 samples"),
         "{refused}"
@@ -197,7 +205,7 @@ fn wall_clock_jumps_do_not_affect_sample_spacing() {
         let rule = json!({"series": {"source": "Fine", "condition": ["Has", "metric"]}, "extract": ["HistoryByNum", 99],
             "functions": [["NonNegativeDerivative"]]});
         let rule = ParsedMetricQuery::parse(&rule, &budget(100)).unwrap();
-        let result = serde_json::to_value(rule.evaluate(&history, now, &mut budget(100)).unwrap()).unwrap();
+        let result = serde_json::to_value(evaluate(&rule, &history, now, &mut budget(100)).unwrap()).unwrap();
         let times: Vec<u64> = (0..pass as u64)
             .map(|age| now.wall.as_millis() - 2000 * age)
             .collect();
@@ -228,7 +236,7 @@ fn sums_tolerate_extreme_values() {
     let rule = json!({"series": {"source": "Fine", "condition": ["Has", "pid"]}, "extract": ["HistoryByNum", 1],
         "functions": [["SumBy", "metric", "Ignore", false]]});
     let rule = ParsedMetricQuery::parse(&rule, &budget(100)).unwrap();
-    let result = serde_json::to_value(rule.evaluate(&history, NOW, &mut budget(100)).unwrap()).unwrap();
+    let result = serde_json::to_value(evaluate(&rule, &history, NOW, &mut budget(100)).unwrap()).unwrap();
     assert_eq!(
         result["series"],
         json!([{"key": {"metric": "load"}, "values": [0.75]}, {"key": {"metric": "low"}, "values": [i64::MIN]}])
@@ -244,7 +252,7 @@ fn query_times_out_when_cpu_budget_is_exhausted() {
     };
     while sys::monotonic::thread_cpu_millis() == 0 {}
     let rule = ParsedMetricQuery::parse(&rule, &exhausted).unwrap();
-    let error = rule.evaluate(&history(), NOW, &mut exhausted).unwrap_err();
+    let error = evaluate(&rule, &history(), NOW, &mut exhausted).unwrap_err();
     assert!(error.starts_with("the query timed out after 500 ms"), "{error}");
 }
 
@@ -269,7 +277,7 @@ fn derived_labels_select_and_group_the_samples_of_each_release() {
         let series = json!({"source": "Fine", "condition": ["Eq", label, value]});
         let rule = json!({"series": series, "extract": extract, "functions": functions});
         let query = ParsedMetricQuery::parse(&rule, &budget(100)).unwrap();
-        json!(query.evaluate(&history, NOW, &mut budget(100)).unwrap())
+        json!(evaluate(&query, &history, NOW, &mut budget(100)).unwrap())
     };
     let tips = |label, value| query(label, value, json!(["Tip"]), json!([]))["tips"].take();
     let shop = tips("application", "shop");

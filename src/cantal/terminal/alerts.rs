@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use cluster::cantal::silences::CreateSilenceRequest;
 use common::cli::output::print_stderr;
 use common::cli::units;
 use sys::calendar::UtcDateTime;
@@ -11,7 +12,7 @@ use super::chart::sanitize_text;
 use super::client::{CantalAgentClient, decode};
 use super::flags::SilenceOptions;
 use super::{NAGIOS_EXIT_UNKNOWN, format_labels, format_value, json_line, print_output};
-use crate::alert_requests::{AlertsResponse, CancelSilenceRequest, CreateSilenceRequest, ReportedAlert};
+use crate::alert_requests::{AlertsResponse, CancelSilenceRequest, ReportedAlert};
 use crate::alerts::config::AlertSeverity;
 use crate::alerts::silences::AlertSilence;
 use crate::fan_out::SilenceResponse;

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use cluster::api_client::{DaemonApiClient, DaemonApiError};
+use cluster::cantal::rule::QUERY_PATH;
 use cluster::{ClusterSecretKey, auth, read_access};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
@@ -71,15 +72,7 @@ impl CantalAgentClient {
         &self,
         queries: &[(&str, &ParsedMetricQuery)],
     ) -> Result<BTreeMap<String, MetricQueryResult>, String> {
-        let rules = queries
-            .iter()
-            .map(|(name, query)| (name.to_string(), query.to_json()));
-        let response = self.post(
-            "/v2/query",
-            &QueryRequest {
-                rules: rules.collect(),
-            },
-        )?;
+        let response = self.post(QUERY_PATH, &QueryRequest::new(queries))?;
         Ok(decode::<QueryResponse>(&response)?.values)
     }
 

@@ -12,6 +12,7 @@ mod top;
 use std::os::fd::AsFd;
 use std::time::Duration;
 
+use cluster::cantal::peers::{GossipPeerJson, PEERS_PATH, PeerListResponse, RemoveHostRequest};
 use common::cli::columns::ColumnAlignment::{Left, Right};
 use common::cli::columns::aligned_table;
 use common::cli::output::{print, print_stderr, stdout_error};
@@ -21,9 +22,8 @@ use sys::error_hint::with_os_error_hint;
 use sys::time::UnixTime;
 use sys::tty;
 
-use crate::api::PeerListResponse;
 use crate::history::TimeSeriesKey;
-use crate::members::{AddHostRequest, RemoveHostRequest};
+use crate::members::AddHostRequest;
 use crate::query::{MetricQueryResult, MetricSampleValue, QueryResultSeries, is_byte_metric};
 use chart::{chart, format_bytes, format_number, sanitize_text, sparkline};
 use client::{decode, parse_address};
@@ -95,7 +95,7 @@ fn run(command: CantalCommand) -> Result<i32, String> {
             })
         }
         CantalCommand::Peers(view) => {
-            let response = view.client()?.get("/v2/peers")?;
+            let response = view.client()?.get(PEERS_PATH)?;
             print_output(&if view.json {
                 json_line(&response)
             } else {
@@ -105,7 +105,7 @@ fn run(command: CantalCommand) -> Result<i32, String> {
         CantalCommand::AddHost(options) => {
             let agent = options.agent.client()?;
             let addr = parse_address(&options.address)?;
-            agent.post("/v2/peers", &AddHostRequest { addr }).map(|_| 0)
+            agent.post(PEERS_PATH, &AddHostRequest { addr }).map(|_| 0)
         }
         CantalCommand::RemoveHost(options) => {
             let request = RemoveHostRequest { host: options.host };
@@ -227,7 +227,7 @@ fn render_charts(series: &[QueryResultSeries]) -> String {
     if text.is_empty() { NO_SERIES.into() } else { text }
 }
 
-fn render_peers(response: &PeerListResponse<'_>) -> String {
+fn render_peers(response: &PeerListResponse<GossipPeerJson<'_>>) -> String {
     let mut rows = Vec::new();
     for peer in &response.peers {
         let alive = match (peer.is_alive, peer.has_left) {

@@ -26,8 +26,7 @@ pub fn query(options: &QueryOptions, default_range: Option<Duration>) -> Result<
         let (name, value) = word
             .split_once('=')
             .ok_or_else(|| format!("invalid label filter {word}: expected NAME=VALUE"))?;
-        let label = SeriesLabelFilter::Eq(name.into(), value.into());
-        condition = SeriesLabelFilter::And(Box::new([condition, label]));
+        condition = condition.and(SeriesLabelFilter::equals(name, value));
     }
     let range = options.last.as_deref().map(duration::parse).transpose();
     let range = range.map_err(|e| format!("--last: {e}"))?.or(default_range);

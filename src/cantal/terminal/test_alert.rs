@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use cluster::cantal::peers::{GossipPeerJson, PEERS_PATH, PeerListResponse};
+use cluster::cantal::status::{AgentStatusResponse, STATUS_PATH};
 use common::cli::output::print_stderr;
 use serde_json::json;
 
@@ -11,7 +13,6 @@ use super::client::{CantalAgentClient, decode};
 use super::print_output;
 use crate::alert_requests::AlertsResponse;
 use crate::alerts::TestAlertStatus;
-use crate::api::{AgentStatusResponse, PeerListResponse};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const UNREACHABLE: &str = "cannot send a test alert, because the node is unreachable; start the node and its cantal, or remove it from the cluster";
@@ -66,10 +67,10 @@ fn list_nodes(agent: &CantalAgentClient, required_nodes: &[String]) -> Result<Ve
         unlisted.remove(&sanitize_text(hostname));
         nodes.push(ClusterNode { name, agent });
     };
-    let status = agent.get("/v2/status")?;
+    let status = agent.get(STATUS_PATH)?;
     let status: AgentStatusResponse<'_> = decode(&status)?;
     add(status.name, status.hostname, Some(agent.clone()));
-    for peer in decode::<PeerListResponse<'_>>(&agent.get("/v2/peers")?)?.peers {
+    for peer in decode::<PeerListResponse<GossipPeerJson<'_>>>(&agent.get(PEERS_PATH)?)?.peers {
         let address = peer.primary_addr.filter(|_| peer.is_alive);
         add(
             peer.name,

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use cluster::cantal::status::{AgentStatusResponse, STATUS_PATH};
 use common::cli::columns::ColumnAlignment::{Left, Right};
 use common::cli::columns::aligned_table;
 use serde_json::json;
@@ -10,7 +11,7 @@ use serde_json::json;
 use super::chart::{format_bytes, sanitize_text, sparkline};
 use super::client::{CantalAgentClient, decode};
 use super::{json_line, series_values, terminal_size};
-use crate::api::{AgentStatusResponse, ProcessListResponse};
+use crate::api::ProcessListResponse;
 use crate::query::SeriesTransformFunction::{self, Derivative, Sum, SumBy};
 use crate::query::{
     MetricQueryResult, ParsedMetricQuery, QueriedMetricDataset, QueryResultSeries, QuerySampleSelector,
@@ -84,7 +85,7 @@ fn rule(
 /// Renders the screen, or the same data as JSON.
 pub fn render(agent: &CantalAgentClient, as_json: bool) -> Result<String, String> {
     let metrics = TopMetrics::query(agent)?;
-    let status = agent.get("/v2/status")?;
+    let status = agent.get(STATUS_PATH)?;
     let processes = agent.get("/v2/processes")?;
     let processes: ProcessListResponse<'_> = decode(&processes)?;
     let ticks = means(metrics.series("processes"), "pid");

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use cluster::api_client::{DaemonApiClient, DaemonApiError};
+use cluster::cantal::peers::{PEERS_PATH, PeerListResponse};
 use cluster::monitoring::MonitoringGaps;
 use serde::de::DeserializeOwned;
 use serde_derive::{Deserialize, Serialize};
@@ -36,6 +37,10 @@ impl DaemonResource for NodeStatus {
 
 impl DaemonResource for Vec<ClusterNode> {
     const PATH: &str = "/v1/peers";
+}
+
+impl DaemonResource for PeerListResponse {
+    const PATH: &str = PEERS_PATH;
 }
 
 impl DaemonResource for ScheduleEnvelope {

@@ -6,6 +6,8 @@ pub mod ports;
 mod services;
 
 use super::print_line;
+use cluster::cantal::status::{AgentStatusResponse, STATUS_PATH};
+use serde::Deserialize as _;
 use std::collections::BTreeSet;
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
@@ -305,10 +307,17 @@ fn contact(
             ports::firewall_hint(ip)
         )
     };
-    let status = remote.get(agent, "/v2/status").map_err(query_error)?;
-    let reported = status["networks"].as_array().into_iter().flatten();
-    let networks: Vec<IpSubnet> = reported
-        .map(|network| network.as_str().unwrap_or_default().parse())
+    let status = remote.get(agent, STATUS_PATH).map_err(query_error)?;
+    let status = AgentStatusResponse::deserialize(&status).map_err(|e| {
+        format!(
+            "cannot read the status of cantal on {}: {e}; upgrade that node",
+            welcome.node
+        )
+    })?;
+    let networks: Vec<IpSubnet> = status
+        .networks
+        .iter()
+        .map(|network| network.parse())
         .collect::<Result<_, String>>()
         .map_err(|reason| {
             format!(
@@ -321,7 +330,7 @@ fn contact(
     Ok(ClusterJoinContactNode {
         distribution_address,
         welcome,
-        cluster_name: status["cluster_name"].as_str().unwrap_or_default().into(),
+        cluster_name: status.cluster_name.unwrap_or_default().into(),
         networks,
     })
 }

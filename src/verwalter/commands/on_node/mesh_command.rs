@@ -5,6 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use cluster::cantal::peers::PeerListResponse;
 use common::cli::output::print_stderr;
 use common::cli::{CliProgramSpec, flag, options, positional};
 use common::config::keys::HasConfigSchema;
@@ -32,7 +33,6 @@ use verwalter_node::mesh::{
 use verwalter_node::network::topology::SavedNetworkState;
 use verwalter_node::schedule_store::disk;
 
-use crate::ctl::setup::ports::AgentPeerList;
 use crate::ctl::{check_no_problems, print_value};
 
 const FETCH_TIMEOUT: Duration = Duration::from_secs(3);
@@ -119,8 +119,8 @@ fn state(storage: &Path) -> Result<NodeMeshState, String> {
     let mut client = node_client(FETCH_TIMEOUT)?;
     let nodes = Vec::<ClusterNode>::fetch(&mut client, LOCAL_DAEMON).unwrap_or_default();
     let agent = SocketAddr::new(LOCAL_DAEMON.ip(), CANTAL_PORT);
-    let agents = AgentPeerList::fetch(&mut client, agent).unwrap_or_default().peers;
-    let live = agents.iter().filter(|peer| peer.is_alive);
+    let agents = PeerListResponse::fetch(&mut client, agent).unwrap_or_default();
+    let live = agents.valid_peers().filter(|peer| peer.is_alive);
     let names = nodes.iter().map(|node| node.hostname.clone());
     let applications =
         sandbox_rules::scan(&LithosDirectories::of_this_host().sandboxes, &BTreeMap::new()).applications;
@@ -129,14 +129,14 @@ fn state(storage: &Path) -> Result<NodeMeshState, String> {
         .map(|schedule| ApplicationStatus::all(schedule.data()))
         .unwrap_or_default();
     Ok(NodeMeshState {
-        live_peer_names: live.clone().map(|peer| peer.hostname.clone()).collect(),
+        live_peer_names: live.clone().map(|peer| peer.hostname.to_string()).collect(),
         verwalter_peers: nodes
             .iter()
             .filter_map(|node| Some(node.primary_addr?.ip()))
             .collect(),
         cantal_peers: live.filter_map(|peer| Some(peer.primary_addr?.ip())).collect(),
         peer_names: names
-            .chain(agents.iter().map(|peer| peer.hostname.clone()))
+            .chain(agents.valid_peers().map(|peer| peer.hostname.to_string()))
             .collect(),
         data_nodes: applications
             .into_iter()

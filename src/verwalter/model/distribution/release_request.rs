@@ -22,6 +22,17 @@ pub enum RedeployAction {
     Cancel(Option<String>),
 }
 
+/// The body of a rollback or restart in the web UI.
+#[derive(Default, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ConsoleRedeployRequest {
+    /// The newest release that the operator has seen. It keeps a repeated request from running twice, and a
+    /// rollback from undoing a deployment that has just arrived.
+    pub newest: String,
+    pub version: Option<String>,
+    pub service: Option<String>,
+}
+
 /// The body of `POST /v1/request/APPLICATION`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ReleaseRequest {

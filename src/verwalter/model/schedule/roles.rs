@@ -80,7 +80,7 @@ pub fn missing_templates(data: &Map<String, Value>, config: &Path) -> BTreeSet<S
         .flat_map(Map::keys)
         .flat_map(|node| roles_for_node(data, node, ""));
     let used: BTreeSet<(String, String)> = roles
-        .filter_map(|(role, variables)| Some((role, variables.get("template")?.as_str()?.to_string())))
+        .filter_map(|(role, variables)| Some((role, template(&variables)?.to_string())))
         .collect();
     let missing = used
         .into_iter()
@@ -103,6 +103,18 @@ pub fn problems(schedule: &Map<String, Value>) -> impl Iterator<Item = (String, 
     let problems = schedule.get("problems").and_then(Value::as_object);
     let entries = problems.into_iter().flatten();
     entries.filter_map(|(subject, reason)| Some((subject.clone(), reason.as_str()?.to_string())))
+}
+
+/// Returns the descriptions of the changes that the scheduler has made in `schedule`.
+pub fn changes(schedule: &Map<String, Value>) -> impl Iterator<Item = &str> {
+    let changes = schedule.get("changes").and_then(Value::as_array);
+    changes.into_iter().flatten().filter_map(Value::as_str)
+}
+
+/// Returns the scheduler's rules for cantal, by name.
+pub fn metric_rules(schedule: &Map<String, Value>) -> impl Iterator<Item = (&String, &Value)> + Clone {
+    let rules = child_object(child_object(Some(schedule), "query_metrics"), "rules");
+    rules.into_iter().flatten()
 }
 
 /// Detects a misspelled `nodes` or `roles` key. Such a schedule is valid, but runs nothing on the affected
@@ -177,6 +189,19 @@ pub fn placements<'a>(
 /// Returns the variables that `role` has on all nodes.
 pub fn shared_variables<'a>(data: &'a Map<String, Value>, role: &str) -> Option<&'a Value> {
     data.get("roles")?.get(role)
+}
+
+/// Returns whether the `variables` of a role on one node have a daemon with instances.
+pub fn has_instances(variables: &Map<String, Value>) -> bool {
+    let mut daemons = child_object(Some(variables), "daemons")
+        .into_iter()
+        .flat_map(Map::values);
+    daemons.any(|daemon| daemon["instances"].as_u64() > Some(0))
+}
+
+/// Returns the name of the template that the `variables` of a role select.
+pub fn template(variables: &Map<String, Value>) -> Option<&str> {
+    variables.get("template")?.as_str()
 }
 
 /// Returns the scheduler's record of the drain of `node`, if the node is drained.

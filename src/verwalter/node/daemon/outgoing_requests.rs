@@ -4,6 +4,7 @@ use std::io::{self, Read};
 use std::net::SocketAddr;
 use std::rc::Rc;
 
+use cluster::cantal::peers::PEERS_PATH;
 use cluster::http::{
     self, HttpConnectionId, HttpMethod, HttpRequestId, HttpResponse, OutgoingHttpRequest,
     ReceivedHttpResponse,
@@ -71,7 +72,7 @@ impl VerwalterDaemon {
             .values()
             .any(|q| matches!(q, OutgoingRequestKind::Peers))
         {
-            let call = OutgoingHttpRequest::new(HttpMethod::Get, self.options.cantal, "/v2/peers")
+            let call = OutgoingHttpRequest::new(HttpMethod::Get, self.options.cantal, PEERS_PATH)
                 .max_response_bytes(MAX_SCHEDULE_BYTES);
             self.send_request(call, OutgoingRequestKind::Peers);
         }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use cluster::ClusterSecretKey;
 use cluster::api_client::DaemonApiClient;
+use cluster::cantal::peers::PeerListResponse;
 use serde_derive::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use verwalter_model::api::DaemonResource;
@@ -49,22 +50,11 @@ impl PortCheckResult {
     }
 }
 
-/// Another node, as a cantal agent lists it.
-#[derive(Deserialize)]
-pub struct AgentPeer {
-    pub hostname: String,
-    pub primary_addr: Option<SocketAddr>,
-    #[serde(default)]
-    pub is_alive: bool,
-}
-
-#[derive(Default, Deserialize)]
-pub struct AgentPeerList {
-    pub peers: Vec<AgentPeer>,
-}
-
-impl DaemonResource for AgentPeerList {
-    const PATH: &str = "/v2/peers";
+/// Another node whose ports are checked.
+struct CheckedPeer {
+    name: String,
+    address: Option<IpAddr>,
+    is_up: bool,
 }
 
 /// The running check of the ports between this node and one other.
@@ -163,25 +153,27 @@ fn local_host(peer: IpAddr) -> Option<PortCheckHost> {
     })
 }
 
-fn fetch_peers(key: Option<&ClusterSecretKey>, agent: IpAddr) -> Result<Vec<AgentPeer>, String> {
+fn fetch_peers(key: Option<&ClusterSecretKey>, agent: IpAddr) -> Result<Vec<CheckedPeer>, String> {
     let mut client = DaemonApiClient::new(key.cloned(), REQUEST_TIMEOUT)?;
-    let list = AgentPeerList::fetch(&mut client, SocketAddr::new(agent, CANTAL_PORT));
+    let list = PeerListResponse::fetch(&mut client, SocketAddr::new(agent, CANTAL_PORT));
     let list =
         list.map_err(|e| format!("cannot get the node list from cantal: {e}; check that it is running"))?;
-    Ok(list.peers)
+    let peers = list.valid_peers().map(|peer| CheckedPeer {
+        name: peer.hostname.into(),
+        address: peer.primary_addr.map(|address| address.ip()),
+        is_up: peer.is_alive,
+    });
+    Ok(peers.collect())
 }
 
-fn check(key: Option<&ClusterSecretKey>, peers: &[AgentPeer]) -> Result<PortCheckResult, String> {
+fn check(key: Option<&ClusterSecretKey>, peers: &[CheckedPeer]) -> Result<PortCheckResult, String> {
     let mut result = PortCheckResult::default();
     for peers in peers.chunks(MAX_CONCURRENT_NODES) {
         let mut client = DaemonApiClient::new(key.cloned(), REQUEST_TIMEOUT)?;
         let mut pending = Vec::new();
         for peer in peers {
-            let (name, address) = (
-                peer.hostname.clone(),
-                peer.primary_addr.map(|address| address.ip()),
-            );
-            match address.zip(address.and_then(local_host)) {
+            let name = peer.name.clone();
+            match peer.address.zip(peer.address.and_then(local_host)) {
                 None => drop(result.unchecked.insert(format!(
                     "cannot check the ports of {name}: there is no route to it"
                 ))),
@@ -191,7 +183,7 @@ fn check(key: Option<&ClusterSecretKey>, peers: &[AgentPeer]) -> Result<PortChec
                     probe: PortProbe::start(local.address, address)?,
                     local,
                     remote: PortCheckHost { name, address },
-                    is_up: peer.is_alive,
+                    is_up: peer.is_up,
                     remote_report: None,
                 }),
             }
@@ -235,7 +227,7 @@ pub fn check_ports(key: Option<&ClusterSecretKey>, is_json: bool) -> CommandResu
             let peers = fetch_peers(key, [127, 0, 0, 1].into())?;
             (
                 check(key, &peers)?,
-                peers.into_iter().map(|peer| peer.hostname).collect(),
+                peers.into_iter().map(|peer| peer.name).collect(),
             )
         }
     };
@@ -254,17 +246,17 @@ pub fn check_ports(key: Option<&ClusterSecretKey>, is_json: bool) -> CommandResu
 /// Fails if the cluster could not work.
 pub fn check_before_join(key: &ClusterSecretKey, contact: PortCheckHost) -> Result<(), String> {
     let mut peers = fetch_peers(Some(key), contact.address)?;
-    peers.push(AgentPeer {
-        hostname: contact.name,
-        primary_addr: Some(SocketAddr::new(contact.address, CANTAL_PORT)),
-        is_alive: true,
+    peers.push(CheckedPeer {
+        name: contact.name,
+        address: Some(contact.address),
+        is_up: true,
     });
     // These listeners stand in for the daemons. Without them, a firewall that rejects connections would look
     // like an open port on which nothing listens. Binding fails harmlessly if the daemons already run.
     let own_addresses = BTreeSet::from_iter(
         peers
             .iter()
-            .filter_map(|peer| Some(local_host(peer.primary_addr?.ip())?.address)),
+            .filter_map(|peer| Some(local_host(peer.address?)?.address)),
     );
     let tcp_ports = private_ports().filter(|port| port.protocol == TransportProtocol::Tcp);
     let _listeners = Vec::from_iter(tcp_ports.flat_map(|port| {

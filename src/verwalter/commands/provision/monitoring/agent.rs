@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use cluster::monitoring::{AgentMonitoringStatus, CONFIG_DIR};
+use cluster::monitoring::{AgentMonitoringStatus, CONFIG_DIR, MonitoringReport};
 
 use crate::provision::server::SetupServer;
 use crate::provision::wait::poll;
@@ -19,11 +19,8 @@ fn wait_for<T>(
         let output = server
             .ssh
             .run(&format!("{}/cantal alerts --json || :", server.bin()))?;
-        let response: serde_json::Value =
-            serde_json::from_str(output.lines().last().unwrap_or_default()).unwrap_or_default();
-        selected = serde_json::from_value(response["monitoring"].clone())
-            .ok()
-            .and_then(&select);
+        let report = serde_json::from_str::<MonitoringReport>(output.lines().last().unwrap_or_default());
+        selected = report.ok().and_then(|report| select(report.monitoring));
         Ok(selected.is_some())
     })?;
     selected.ok_or_else(|| format!("cantal {problem}; see `journalctl -u cantal` there"))

@@ -1,8 +1,12 @@
 //! Describes API requests in the words of the audit history.
 
+use cluster::cantal::peers::RemoveHostRequest;
+use cluster::cantal::silences::{CreateSilenceRequest, SilenceList};
 use cluster::http::HttpRequest;
+use serde::Deserialize as _;
 use serde_json::Value;
 use verwalter_model::distribution::manifest::is_application_name;
+use verwalter_model::distribution::release_request::ConsoleRedeployRequest;
 
 use super::forward::ForwardingTarget;
 use crate::daemon::health::history::action_words;
@@ -29,23 +33,27 @@ pub fn describe_action(request: &HttpRequest) -> Option<String> {
         return None;
     }
     let body: Value = serde_json::from_slice(&request.body).unwrap_or_default();
-    let field = |name: &str| body[name].as_str().unwrap_or_default();
     let node = ForwardingTarget::parse(&request.path).and_then(|target| target.node_name());
     let place = node.map(|node| format!("on {node}")).unwrap_or_default();
     let words = match Vec::from_iter(path.split('/').skip(1))[..] {
         ["v1", "action" | "wait_action"] => action_words(&body),
         ["v1", "applications", application, action] => {
-            let subject = body["version"].as_str().or(body["service"].as_str());
+            let request = ConsoleRedeployRequest::deserialize(&body).unwrap_or_default();
+            let subject = request.version.or(request.service);
             format!("{action} {application} {}", subject.unwrap_or_default())
         }
         ["v1", "force_render_all"] => format!("reapply all roles {place}"),
         ["v1", "render", role] => format!("reapply role {role} {place}"),
         ["v1", "restore", role] => format!("restore role {role} {place}"),
         ["v1", "rollback", backup] => format!("roll the schedule back to {backup}"),
-        ["v2", "silences"] => format!("create a {} silence", field("duration")),
+        ["v2", "silences"] if let Ok(request) = CreateSilenceRequest::deserialize(&body) => {
+            format!("create a {} silence", request.duration)
+        }
         ["v2", "silences", "cancel"] => "end the silence".into(),
         ["v2", "alerts", "test"] => format!("send a test alert {place}"),
-        ["v2", "peers", "remove"] => format!("remove the peer {}", field("host")),
+        ["v2", "peers", "remove"] if let Ok(request) = RemoveHostRequest::deserialize(&body) => {
+            format!("remove the peer {}", request.host)
+        }
         _ if body.is_null() => format!("{} {}", request.method, request.path),
         _ => format!("{} {} {body}", request.method, request.path),
     };
@@ -54,16 +62,18 @@ pub fn describe_action(request: &HttpRequest) -> Option<String> {
 
 /// Describes the silence in the response to its creation or cancellation. A request has only its matchers or its ID.
 pub fn describe_silence(response_body: &[u8]) -> Option<String> {
-    let body: Value = serde_json::from_slice(response_body).ok()?;
-    let silence = &body["silences"][0];
-    let matchers = silence["matchers"].as_object()?.iter();
-    let matchers = matchers.map(|(name, value)| format!("{name}={}", value.as_str().unwrap_or_default()));
+    let list: SilenceList = serde_json::from_slice(response_body).ok()?;
+    let silence = list.silences.first()?;
+    let matchers = silence
+        .matchers
+        .iter()
+        .map(|(name, value)| format!("{name}={value}"));
     let matchers = matchers.reduce(|all, next| format!("{all} {next}"));
-    let comment = silence["comment"].as_str().filter(|comment| !comment.is_empty());
+    let comment = Some(&silence.comment).filter(|comment| !comment.is_empty());
     Some(format!(
         "of {} (ID {}){}",
         matchers.as_deref().unwrap_or("all alerts"),
-        silence["id"].as_str()?,
+        silence.id,
         comment.map(|comment| format!(": {comment}")).unwrap_or_default()
     ))
 }
@@ -113,7 +123,7 @@ mod tests {
             ("/v1/render/shop", "", Some("reapply role shop")),
             (
                 "/v1/applications/shop/restart",
-                r#"{"service": "web"}"#,
+                r#"{"newest": "v1", "service": "web"}"#,
                 Some("restart shop web"),
             ),
             ("/v1/unknown", "[1]", Some("POST /v1/unknown [1]")),
@@ -128,12 +138,13 @@ mod tests {
     fn a_silence_is_described_by_its_matchers() {
         let describe = |silence: &str| describe_silence(format!(r#"{{"silences": [{silence}]}}"#).as_bytes());
         assert_eq!(
-            describe(r#"{"id": "5f", "matchers": {"application": "shop", "rule": "x"}, "comment": "disk"}"#)
+            describe(r#"{"id": "5f", "until": 9, "is_cancelled": false, "matchers": {"application": "shop", "rule": "x"}, "comment": "disk"}"#)
                 .unwrap(),
             "of application=shop rule=x (ID 5f): disk"
         );
         assert_eq!(
-            describe(r#"{"id": "5f", "matchers": {}}"#).unwrap(),
+            describe(r#"{"id": "5f", "until": 9, "is_cancelled": false, "matchers": {}, "comment": ""}"#)
+                .unwrap(),
             "of all alerts (ID 5f)"
         );
         assert_eq!(describe(""), None);

@@ -8,9 +8,14 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use cluster::http::{HttpMethod, OutgoingHttpRequest};
-use serde_json::{Map, Value, json};
-use sys::time;
+use cluster::cantal::rule::SeriesTransformFunction::{Derivative, Sum};
+use cluster::cantal::rule::{
+    CLUSTER_QUERY_PATH, ParsedMetricQuery, QueriedMetricDataset, QueryRequest, QuerySampleSelector,
+    SeriesLabelFilter,
+};
+use cluster::http::OutgoingHttpRequest;
+use serde_json::{Map, Value};
+use verwalter_model::schedule::roles;
 
 const MAX_RESPONSE_BYTES: usize = 8 << 20;
 /// Timeout of a chart query. The cantal agent itself waits up to three seconds for the other nodes.
@@ -23,52 +28,47 @@ pub fn chart_request(
     agent: SocketAddr,
     role: &str,
     data: Option<&Map<String, Value>>,
-) -> OutgoingHttpRequest {
-    let body = json!({ "rules": rules(role, data) }).to_string();
-    let call = OutgoingHttpRequest::new(HttpMethod::Post, agent, "/v2/cluster/query");
-    call.body("application/json", body)
-        .max_response_bytes(MAX_RESPONSE_BYTES)
-        .timeout(QUERY_TIMEOUT)
+) -> Result<OutgoingHttpRequest, String> {
+    let call = query(role, data)?.to_http(agent, CLUSTER_QUERY_PATH);
+    Ok(call.max_response_bytes(MAX_RESPONSE_BYTES).timeout(QUERY_TIMEOUT))
 }
 
-fn rules(role: &str, data: Option<&Map<String, Value>>) -> Map<String, Value> {
+fn query(role: &str, data: Option<&Map<String, Value>>) -> Result<QueryRequest, String> {
     // Any container can publish the label `application`, whereas its cgroup is reliable.
     let cgroup_pattern = format!(r"(^|\.)lithos\.{}:", regex::escape(role));
-    let rule = |metric: &str, functions: Value| {
-        let condition = json!([
-            "And",
-            ["Eq", "metric", metric],
-            ["RegexLike", "cgroup", cgroup_pattern]
-        ]);
-        let series = json!({ "source": "Fine", "condition": condition });
-        json!({ "series": series, "extract": ["HistoryByTime", time::millis(CHART_SPAN)], "functions": functions })
+    let cgroup = SeriesLabelFilter::regex("cgroup".into(), &cgroup_pattern)?;
+    let rule = |metric, functions| ParsedMetricQuery {
+        source: QueriedMetricDataset::Fine,
+        condition: SeriesLabelFilter::equals("metric", metric).and(cgroup.clone()),
+        extract: QuerySampleSelector::Time(CHART_SPAN),
+        functions,
     };
-    let mut rules = Map::new();
-    let cpu_functions = json!([["NonNegativeDerivative"], ["Sum", "Ignore"]]);
-    rules.insert("cpu".into(), rule("cgroup.cpu.usage", cpu_functions));
-    let memory = json!([["Sum", "Ignore"]]);
-    rules.insert("memory".into(), rule("cgroup.memory.current", memory));
-    let custom_rules = data.and_then(|data| data.get("query_metrics")?.get("rules")?.as_object());
+    let mut request = QueryRequest::new(&[
+        ("cpu", &rule("cgroup.cpu.usage", vec![Derivative, Sum])),
+        ("memory", &rule("cgroup.memory.current", vec![Sum])),
+    ]);
     let prefix = format!("{role}.");
-    let custom_rules = custom_rules
-        .into_iter()
-        .flatten()
-        .filter(|(name, _)| name.starts_with(&prefix));
-    rules.extend(custom_rules.map(|(name, rule)| (name.clone(), rule.clone())));
-    rules
+    for (name, rule) in data.into_iter().flat_map(roles::metric_rules) {
+        if name.starts_with(&prefix) {
+            request.rules.insert(name.clone(), rule.clone());
+        }
+    }
+    Ok(request)
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]
     fn rules_are_selected_by_role_name() {
         let data = json!({"query_metrics": {"rules": {"shop.rps": {"a": 1}, "shopping.rps": {}, "cpu": {}}}});
-        let rules = rules("shop", data.as_object());
+        let rules = query("shop", data.as_object()).unwrap().rules;
         assert_eq!(rules.keys().collect::<Vec<_>>(), ["cpu", "memory", "shop.rps"]);
         assert_eq!(rules["shop.rps"], json!({"a": 1}));
-        let condition = |role| self::rules(role, None)["cpu"]["series"]["condition"][2][2].clone();
+        let condition = |role| query(role, None).unwrap().rules["cpu"]["series"]["condition"][2][2].clone();
         assert_eq!(condition("shop"), r"(^|\.)lithos\.shop:");
         assert_eq!(condition("a.*"), r"(^|\.)lithos\.a\.\*:");
     }

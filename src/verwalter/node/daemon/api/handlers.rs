@@ -148,7 +148,8 @@ pub fn pages(call: ApiCall<'_>) -> ApiResult {
 pub fn chart(call: ApiCall<'_>) -> ApiResult {
     let schedule = call.daemon.network.exchange().last();
     let data = schedule.map(|schedule| schedule.data());
-    let request = charts::chart_request(call.daemon.options.cantal, call.param("role"), data);
+    let request = charts::chart_request(call.daemon.options.cantal, call.param("role"), data)
+        .map_err(|reason| HttpResponse::error(400, &reason))?;
     call.daemon.relay(request, call.client).map(|()| None)
 }
 

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use cluster::http::{HttpMethod, HttpRequest, HttpResponse, OutgoingHttpRequest};
 use cluster::{ClusterSecretKey, api_client, auth};
-use serde_json::Value;
 use sys::time::UnixTime;
+use verwalter_model::distribution::release_request::ConsoleRedeployRequest;
 use verwalter_model::ssh::login::{USER_HEADER, user_name};
 
 use super::handlers::{ApiCall, ApiResult};
@@ -34,9 +34,10 @@ impl PendingReleaseEvent {
         request: &HttpRequest,
         time: UnixTime,
     ) -> Result<Self, HttpResponse> {
-        let body: Value = request.json()?;
-        let service = body["service"].as_str().map(|service| format!("/{service}"));
-        let version = body["version"].as_str().map(|version| format!(" to {version}"));
+        // The distribution process refuses other JSON, and that refusal is recorded too.
+        let body: ConsoleRedeployRequest = serde_json::from_value(request.json()?).unwrap_or_default();
+        let service = body.service.map(|service| format!("/{service}"));
+        let version = body.version.map(|version| format!(" to {version}"));
         let text = format!(
             "{} requested a {action} of {application}{}",
             user_name(request),

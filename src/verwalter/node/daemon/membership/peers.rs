@@ -5,10 +5,9 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use cluster::MachineId;
+use cluster::cantal::peers::{GossipPeerJson, PeerListResponse};
 use cluster::monitoring::MonitoringGaps;
 use cluster::subnet::is_public;
-use serde_derive::Deserialize;
-use serde_json::Value;
 use sys::time::{MonotonicTime, UnixTime};
 use verwalter_decisions::election::timing::MEMBERSHIP_RETENTION;
 
@@ -46,7 +45,7 @@ pub struct CantalPeerList {
     agent_started: UnixTime,
     monitoring_gaps: MonitoringGaps,
     /// The seed addresses that the cantal agent was configured to join and that have not responded.
-    pending_joins: Vec<String>,
+    pending_joins: Vec<SocketAddr>,
 }
 
 /// The other nodes of the cluster.
@@ -62,7 +61,7 @@ pub struct ClusterPeerTable {
     hostnames: BTreeMap<MachineId, String>,
     agent_started: UnixTime,
     agent_gaps: MonitoringGaps,
-    pending_joins: Vec<String>,
+    pending_joins: Vec<SocketAddr>,
     /// Peers that were known before the cantal agent restarted, and that the restarted agent has not listed
     /// yet.
     unlisted: BTreeSet<MachineId>,
@@ -117,7 +116,7 @@ impl ClusterPeerTable {
         if self.pending_join_count() == 0 {
             return None;
         }
-        let addresses = self.pending_joins.join(", ");
+        let addresses = Vec::from_iter(self.pending_joins.iter().map(SocketAddr::to_string)).join(", ");
         Some(if is_leader() {
             format!(
                 "this node is scheduling alone, because the cantal agents at {addresses} (from --join) \
@@ -140,9 +139,9 @@ impl ClusterPeerTable {
     pub fn apply_member_list(&mut self, list: &MemberList) {
         self.all.retain(|id, _| !list.is_removed(*id));
         // cantal keeps the address of a removed node in its options and in its saved peers.
-        let is_member = |seed: SocketAddr| list.members.iter().any(|member| seed.ip() == member.address);
+        let is_member = |seed: &SocketAddr| list.members.iter().any(|member| seed.ip() == member.address);
         self.pending_joins
-            .retain(|seed| !list.is_encrypted() || seed.parse().is_ok_and(is_member));
+            .retain(|seed| !list.is_encrypted() || is_member(seed));
         for member in list.members.iter().filter(|_| list.is_encrypted()) {
             if let Some(peer) = self.all.get_mut(&member.machine_id) {
                 for address in peer.address.iter_mut().chain(&mut peer.agent) {
@@ -224,58 +223,26 @@ pub fn public_address_warning(peers: &BTreeMap<MachineId, DiscoveredPeer>) -> Op
     ))
 }
 
-#[derive(Deserialize)]
-struct CantalPeerListResponse {
-    peers: Vec<Value>,
-    #[serde(default)]
-    startup_time: UnixTime,
-    #[serde(default)]
-    monitoring_gaps: MonitoringGaps,
-    #[serde(default)]
-    pending: Vec<Value>,
-}
-
-#[derive(Deserialize)]
-struct CantalPeerJson {
-    id: MachineId,
-    primary_addr: Option<String>,
-    hostname: Option<String>,
-    name: Option<String>,
-    #[serde(default)]
-    known_since: UnixTime,
-    last_report_direct: Option<UnixTime>,
-}
-
 /// Parses the response to `GET /v2/peers`, skipping invalid entries and the node `local_id`. `port` is
 /// verwalter's port, which is the same on all nodes.
 ///
 /// Fails if the response is not a peer list.
 pub fn parse_peer_list(response: &[u8], local_id: MachineId, port: u16) -> Result<CantalPeerList, String> {
-    let reply: CantalPeerListResponse = serde_json::from_slice(response).map_err(|e| {
+    let reply: PeerListResponse = serde_json::from_slice(response).map_err(|e| {
         format!("invalid peer list: {e}; check that --cantal is the address of a cantal agent")
     })?;
-    let entries = reply
-        .peers
-        .into_iter()
-        .filter_map(|v| serde_json::from_value(v).ok());
-    let others = entries.filter(|entry: &CantalPeerJson| entry.id != local_id);
+    let others = reply.valid_peers().filter(|entry| entry.id != local_id);
     Ok(CantalPeerList {
         peers: others.map(|entry| peer_from_entry(entry, port)).collect(),
         agent_started: reply.startup_time,
         monitoring_gaps: reply.monitoring_gaps,
-        pending_joins: reply
-            .pending
-            .iter()
-            .filter_map(|entry| Some(entry.get("addr")?.as_str()?.to_string()))
-            .collect(),
+        pending_joins: reply.pending.iter().map(|entry| entry.addr).collect(),
     })
 }
 
-fn peer_from_entry(entry: CantalPeerJson, port: u16) -> (MachineId, DiscoveredPeer) {
-    let address = entry
-        .primary_addr
-        .and_then(|text| text.parse::<SocketAddr>().ok());
-    let non_empty = |name: Option<String>| name.filter(|name| !name.is_empty());
+fn peer_from_entry(entry: GossipPeerJson<'_>, port: u16) -> (MachineId, DiscoveredPeer) {
+    let address = entry.primary_addr;
+    let non_empty = |name: &str| (!name.is_empty()).then(|| name.to_string());
     let hostname = non_empty(entry.hostname).unwrap_or_else(|| entry.id.to_string());
     let peer = DiscoveredPeer {
         address: address.map(|address| SocketAddr::new(address.ip(), port)),
@@ -308,7 +275,7 @@ mod tests {
         let response = r#"{"peers": [
             {"id": "0f1e2d3c4b5a69788796a5b4c3d2e1f0", "hostname": "beta", "name": "beta.example.net", "addresses": [],
              "primary_addr": "10.1.0.2:22682", "known_since": 5, "last_report_direct": 7, "more": {}},
-            {"id": "11111111111111111111111111111111", "hostname": null, "name": null, "primary_addr": null},
+            {"id": "11111111111111111111111111111111", "primary_addr": null},
             {"id": "77777777777777777777777777777777"}, {"id": "12"}, null, {"hostname": "gamma"}], "pending": []}"#;
         let list = list(response);
         let all: Vec<_> = list.peers.values().collect();

@@ -7,10 +7,13 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use cluster::http::{HttpMethod, OutgoingHttpRequest};
+use cluster::cantal::result::{MetricQueryResult, QueryResponse};
+use cluster::cantal::rule::{QUERY_PATH, QueryRequest, is_sum};
+use cluster::http::OutgoingHttpRequest;
 use cluster::{ClockReading, MachineId};
 use serde_json::{Map, Value, json};
 use sys::time::MonotonicTime;
+use verwalter_model::schedule::roles;
 
 /// Interval between two polls of the agents.
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
@@ -22,7 +25,7 @@ const MAX_RESPONSE_BYTES: usize = 1 << 20;
 /// The scheduler's metric queries and the latest results from each node.
 #[derive(Debug, Default)]
 pub struct SchedulerInputMetrics {
-    rules: Map<String, Value>,
+    request: QueryRequest,
     /// The latest results of each node, with the time of their arrival.
     responses: BTreeMap<MachineId, (MonotonicTime, Value)>,
     next_poll_at: MonotonicTime,
@@ -34,12 +37,13 @@ impl SchedulerInputMetrics {
     /// Reads the metric queries from the active `schedule`. Pass `None` to stop polling for metrics when this
     /// node is not the leader.
     pub fn update_rules(&mut self, schedule: Option<&Map<String, Value>>) {
-        let rules = schedule.and_then(|data| data.get("query_metrics")?.get("rules")?.as_object());
-        if rules.is_none_or(Map::is_empty) {
-            *self = SchedulerInputMetrics::default();
-        } else if rules != Some(&self.rules) {
+        let rules = schedule.into_iter().flat_map(roles::metric_rules);
+        if !rules.clone().eq(&self.request.rules) {
+            let rules = rules.map(|(name, rule)| (name.clone(), rule.clone()));
             *self = SchedulerInputMetrics {
-                rules: rules.cloned().unwrap_or_default(),
+                request: QueryRequest {
+                    rules: rules.collect(),
+                },
                 ..SchedulerInputMetrics::default()
             };
         }
@@ -47,7 +51,7 @@ impl SchedulerInputMetrics {
 
     /// Returns the time of the next poll, or `None` if there are no rules.
     pub fn deadline(&self) -> Option<MonotonicTime> {
-        (!self.rules.is_empty()).then_some(self.next_poll_at)
+        (!self.request.rules.is_empty()).then_some(self.next_poll_at)
     }
 
     /// If it is time to poll for metrics, returns one query request for each of the cantal monitoring
@@ -61,29 +65,22 @@ impl SchedulerInputMetrics {
             return Vec::new();
         }
         self.next_poll_at = now.monotonic + POLL_INTERVAL;
-        let body = json!({ "rules": self.rules }).to_string();
         let call = |address| {
-            let call = OutgoingHttpRequest::new(HttpMethod::Post, address, "/v2/query")
-                .max_response_bytes(MAX_RESPONSE_BYTES);
-            call.body("application/json", body.clone())
+            self.request
+                .to_http(address, QUERY_PATH)
+                .max_response_bytes(MAX_RESPONSE_BYTES)
         };
         agents.map(|(id, address)| (id, call(address))).collect()
     }
 
     /// Records the response of the cantal monitoring agent on node `id`, or the failure of the request.
     pub fn handle_response(&mut self, id: MachineId, response: Result<Vec<u8>, String>, now: ClockReading) {
-        let values = response.and_then(|body| {
-            let response: Value = serde_json::from_slice(&body).map_err(|e| e.to_string())?;
-            Ok(response
-                .get("values")
-                .and_then(Value::as_object)
-                .cloned()
-                .unwrap_or_default())
-        });
-        match values {
-            Ok(values) => {
+        match response
+            .and_then(|body| serde_json::from_slice::<QueryResponse>(&body).map_err(|e| e.to_string()))
+        {
+            Ok(QueryResponse { values }) => {
                 let datasets = values.iter().filter_map(|(name, result)| {
-                    let rule = self.rules.get(name)?;
+                    let rule = self.request.rules.get(name)?;
                     Some((name.clone(), to_dataset(result, is_sum(rule))))
                 });
                 self.responses.insert(id, (now.monotonic, datasets.collect()));
@@ -118,43 +115,22 @@ impl SchedulerInputMetrics {
     }
 }
 
-/// Returns whether `rule` sums all matching series into a single series.
-fn is_sum(rule: &Value) -> bool {
-    let functions = rule.get("functions").and_then(Value::as_array);
-    functions
-        .into_iter()
-        .flatten()
-        .any(|function| function.get(0) == Some(&"Sum".into()))
-}
-
 /// Converts a cantal query result to the dataset format that schedulers expect.
-fn to_dataset(response: &Value, is_sum: bool) -> Value {
-    let list = |name: &str| response.get(name).and_then(Value::as_array).cloned();
-    let (kind, mut items): (&str, Vec<Value>) = if let Some(series) = list("series") {
-        let item = |entry: &Value| json!({ "key": entry["key"], "values": entry["values"], "timestamps": response["times"] });
-        ("series", series.iter().map(item).collect())
-    } else if let Some(tips) = list("tips") {
-        let item = |tip: &Value| {
-            let (new, old) = (&tip["time"], tip.get("since").unwrap_or(&tip["time"]));
-            if is_sum {
-                json!({ "key": tip["key"], "value": tip["value"], "old_timestamp": old, "new_timestamp": new })
-            } else {
-                json!({ "key": tip["key"], "value": tip["value"], "timestamp": new })
-            }
-        };
-        ("tip", tips.iter().map(item).collect())
-    } else {
-        return json!({ "type": "error", "error": "incompatible" });
-    };
-    if !is_sum {
-        return json!({ "type": format!("multi_{kind}"), "items": items });
-    }
-    match items.pop() {
-        Some(Value::Object(mut item)) => {
-            item.insert("type".into(), format!("single_{kind}").into());
-            item.into()
+fn to_dataset(result: &MetricQueryResult, is_sum: bool) -> Value {
+    match result {
+        MetricQueryResult::Series { times, series } if is_sum => series.last().map_or(Value::Null, |sum| {
+            json!({ "type": "single_series", "key": sum.key, "values": sum.values, "timestamps": times })
+        }),
+        MetricQueryResult::Series { times, series } => {
+            let items = series.iter().map(|item| json!({ "key": item.key, "values": item.values, "timestamps": times }));
+            json!({ "type": "multi_series", "items": Value::from_iter(items) })
         }
-        _ => Value::Null,
+        // cantal refuses to add up latest values.
+        MetricQueryResult::LatestValues { tips } => {
+            let items = tips.iter().map(|tip| json!({ "key": tip.key, "value": tip.value, "timestamp": tip.time }));
+            json!({ "type": "multi_tip", "items": Value::from_iter(items) })
+        }
+        MetricQueryResult::States { .. } => json!({ "type": "error", "error": "incompatible" }),
     }
 }
 
@@ -193,7 +169,7 @@ mod tests {
         let response = json!({"values": {
             "a": {"times": [9, 8], "series": [{"key": {"x": "y"}, "values": [1, null]}]},
             "b": {"tips": [{"key": {}, "value": 2, "time": 9}]},
-            "unasked": {},
+            "unasked": {"tips": []},
         }});
         metrics.handle_response(id, Ok(response.to_string().into_bytes()), NOW);
         let expected = json!({id.to_string(): {

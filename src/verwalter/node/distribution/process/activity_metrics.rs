@@ -4,13 +4,20 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use cluster::http::{HttpMethod, OutgoingHttpRequest};
+use cluster::cantal::owner::SeriesOwner;
+use cluster::cantal::result::{
+    LatestSeriesValue, MetricQueryResult, MetricSampleValue, QueryResponse, QueryResultSeries,
+};
+use cluster::cantal::rule::{
+    ParsedMetricQuery, QUERY_PATH, QueriedMetricDataset, QueryRequest, QuerySampleSelector,
+    SeriesLabelFilter, SeriesTransformFunction,
+};
+use cluster::http::OutgoingHttpRequest;
 use common::application::activity::{ApplicationActivity, InstanceActivity, PublishedState, RequestActivity};
 use common::metrics::meta::{BUCKET_LABEL, SUM_LABEL_VALUE};
 use serde::Deserialize as _;
-use serde_derive::Deserialize;
-use serde_json::{Value, json};
-use sys::time::{self, UnixTime};
+use serde_json::Value;
+use sys::time::UnixTime;
 
 /// Shorter than the client's timeout, so that the client receives the reason for a failure.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
@@ -21,90 +28,56 @@ const CPU_SPAN: Duration = Duration::from_secs(3);
 const MICROS_PER_CPU_PERCENT: f64 = 10_000.0;
 
 pub fn query(agent: SocketAddr, application: &str) -> OutgoingHttpRequest {
-    let rule = |source: &str, condition: Value, extract: Value, functions: Value| {
-        let series =
-            json!({"source": source, "condition": ["And", condition, ["Eq", "application", application]]});
-        json!({"series": series, "extract": extract, "functions": functions})
+    let latest = |condition: SeriesLabelFilter| ParsedMetricQuery {
+        source: QueriedMetricDataset::Fine,
+        condition: condition.and(SeriesLabelFilter::equals("application", application)),
+        extract: QuerySampleSelector::Latest,
+        functions: Vec::new(),
     };
-    let latest = |source: &str, condition: Value| rule(source, condition, json!(["Tip"]), json!([]));
-    let rates = |condition: Value, span: Duration| {
-        rule(
-            "Fine",
-            condition,
-            json!(["HistoryByTime", time::millis(span)]),
-            json!([["NonNegativeDerivative"]]),
-        )
+    let rates = |condition, span| ParsedMetricQuery {
+        extract: QuerySampleSelector::Time(span),
+        functions: vec![SeriesTransformFunction::Derivative],
+        ..latest(condition)
     };
+    let states = ParsedMetricQuery {
+        source: QueriedMetricDataset::States,
+        ..latest(SeriesLabelFilter::Has("instance".into()))
+    };
+    let lacks = |label: &str| SeriesLabelFilter::Not(Box::new(SeriesLabelFilter::Has(label.into())));
     // A metric that a service publishes under the same name has a `pid` label.
-    let cgroup = |metric: &str| json!(["And", ["Eq", "metric", metric], ["Not", ["Has", "pid"]]]);
-    let rules = json!({
-        "requests": rates(json!(["And", ["Eq", "group", "proxy"], ["Not", ["Has", "service"]]]), REQUEST_SPAN),
-        "cpu": rates(cgroup("cgroup.cpu.usage"), CPU_SPAN),
-        "memory": latest("Fine", cgroup("cgroup.memory.working_set")),
-        "limit": latest("Fine", cgroup("cgroup.memory.limit")),
-        "kills": latest("Fine", cgroup("cgroup.memory.killed")),
-        "states": latest("Tip", json!(["Has", "instance"])),
-    });
-    OutgoingHttpRequest::new(HttpMethod::Post, agent, "/v2/query")
-        .body("application/json", json!({ "rules": rules }).to_string())
-        .max_response_bytes(MAX_RESPONSE_BYTES)
-        .timeout(QUERY_TIMEOUT)
+    let cgroup = |metric| SeriesLabelFilter::equals("metric", metric).and(lacks("pid"));
+    let proxy = SeriesLabelFilter::equals("group", "proxy").and(lacks("service"));
+    let request = QueryRequest::new(&[
+        ("requests", &rates(proxy, REQUEST_SPAN)),
+        ("cpu", &rates(cgroup("cgroup.cpu.usage"), CPU_SPAN)),
+        ("memory", &latest(cgroup("cgroup.memory.working_set"))),
+        ("limit", &latest(cgroup("cgroup.memory.limit"))),
+        ("kills", &latest(cgroup("cgroup.memory.killed"))),
+        ("states", &states),
+    ]);
+    let call = request.to_http(agent, QUERY_PATH);
+    call.max_response_bytes(MAX_RESPONSE_BYTES).timeout(QUERY_TIMEOUT)
 }
 
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct RuleResult {
-    /// The times of the scans, newest first.
-    times: Vec<UnixTime>,
-    #[serde(alias = "tips", alias = "states")]
-    series: Vec<ResultItem>,
-}
-
-/// A series of rates, a latest value or a state.
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct ResultItem {
-    key: BTreeMap<String, String>,
-    owner: ItemOwner,
-    values: Vec<Option<f64>>,
-    value: Option<u64>,
-    time: UnixTime,
-    text: String,
-    since: UnixTime,
-}
-
-/// Unlike the labels of a key, the owner cannot be forged by a container.
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct ItemOwner {
-    application: String,
-    instance: Option<String>,
-}
-
-impl ResultItem {
-    fn label(&self, name: &str) -> Option<&str> {
-        self.key.get(name).map(String::as_str)
-    }
-
-    fn mean(&self) -> Option<f64> {
-        let values = self.values.iter().flatten().copied();
-        Some(values.clone().reduce(|a, b| a + b)? / values.count() as f64)
-    }
+fn samples(series: &QueryResultSeries) -> impl Iterator<Item = f64> {
+    let values = series.values.iter().flatten();
+    values.map(|value| value.to_f64())
 }
 
 /// The response to [`query`].
 pub struct ActivityMetrics<'a> {
     application: &'a str,
-    rules: BTreeMap<String, RuleResult>,
+    rules: BTreeMap<String, MetricQueryResult>,
     /// cantal keeps the last values of exited processes. Only those of this scan are current.
     latest_scan: UnixTime,
 }
 
 impl<'a> ActivityMetrics<'a> {
     pub fn parse(body: &Value, application: &'a str) -> Result<Self, String> {
-        let rules = BTreeMap::<String, RuleResult>::deserialize(&body["values"])
-            .map_err(|e| format!("unexpected response: {e}"))?;
-        let latest_scan = rules.get("cpu").and_then(|cpu| cpu.times.first().copied());
+        let rules: BTreeMap<_, MetricQueryResult> = QueryResponse::deserialize(body)
+            .map_err(|e| format!("unexpected response: {e}"))?
+            .values;
+        let latest_scan = rules.get("cpu").and_then(|cpu| cpu.times().first().copied());
         Ok(ActivityMetrics {
             application,
             latest_scan: latest_scan.ok_or("it has collected no metrics yet")?,
@@ -119,24 +92,39 @@ impl<'a> ActivityMetrics<'a> {
         }
     }
 
-    fn items(&self, rule: &str, instance: Option<&str>) -> Vec<&ResultItem> {
-        let items = self.rules.get(rule).into_iter().flat_map(|result| &result.series);
-        items
-            .filter(|item| {
-                item.owner.application == self.application && item.owner.instance.as_deref() == instance
-            })
+    /// Unlike the labels of a key, the owner cannot be forged by a container.
+    fn is_own(&self, owner: &Option<SeriesOwner<String>>, instance: Option<&str>) -> bool {
+        owner.as_ref().is_some_and(|owner| {
+            owner.application == self.application && owner.instance.as_deref() == instance
+        })
+    }
+
+    fn series(&self, rule: &str, instance: Option<&str>) -> Vec<&QueryResultSeries> {
+        let all = self
+            .rules
+            .get(rule)
+            .into_iter()
+            .flat_map(MetricQueryResult::series);
+        all.filter(|series| self.is_own(&series.owner, instance))
             .collect()
     }
 
+    fn latest_values(&self, rule: &str, instance: &str) -> Vec<&LatestSeriesValue> {
+        let Some(MetricQueryResult::LatestValues { tips }) = self.rules.get(rule) else {
+            return Vec::new();
+        };
+        Vec::from_iter(tips.iter().filter(|tip| self.is_own(&tip.owner, Some(instance))))
+    }
+
     fn requests(&self) -> Option<RequestActivity> {
-        let items = self.items("requests", None);
+        let items = self.series("requests", None);
         // A restarted daemon starts new series, so each series may cover only a part of the measured intervals.
         let is_measured = |index: &usize| {
             items
                 .iter()
                 .any(|item| matches!(item.values.get(*index), Some(Some(_))))
         };
-        let intervals = (0..self.rules.get("requests")?.times.len())
+        let intervals = (0..self.rules.get("requests")?.times().len())
             .filter(is_measured)
             .count();
         if intervals == 0 {
@@ -146,8 +134,8 @@ impl<'a> ActivityMetrics<'a> {
         let mut errors = 0.0;
         let mut buckets = BTreeMap::<String, f64>::new();
         for item in items {
-            let rate = item.values.iter().flatten().sum::<f64>() / intervals as f64;
-            match (item.label("status"), item.label(BUCKET_LABEL)) {
+            let rate = samples(item).sum::<f64>() / intervals as f64;
+            match (item.key.get("status"), item.key.get(BUCKET_LABEL)) {
                 (Some(status), _) => {
                     total += rate;
                     if status == "5xx" {
@@ -163,8 +151,12 @@ impl<'a> ActivityMetrics<'a> {
 
     fn add_to_instance(&self, instance: &mut InstanceActivity, now: UnixTime) {
         let name = instance.name();
-        let items = |rule: &str| self.items(rule, Some(&name)).into_iter();
-        let value_since = |rule: &str, time: UnixTime| items(rule).find(|item| item.time >= time)?.value;
+        let items = |rule| self.latest_values(rule, &name).into_iter();
+        let value_since = |rule, time| match items(rule).find(|item| item.time >= time)?.value {
+            // A number without a sign or a fraction is read as a counter.
+            MetricSampleValue::Counter(value) => Some(value),
+            MetricSampleValue::Integer(_) | MetricSampleValue::Float(_) => None,
+        };
         // The limit and the kills of an instance that waits for its restart are those of its last run.
         let last_seen = items("memory")
             .map(|item| item.time)
@@ -173,21 +165,26 @@ impl<'a> ActivityMetrics<'a> {
         instance.memory_limit_bytes = value_since("limit", last_seen);
         instance.oom_kills = instance.oom_kills.max(value_since("kills", last_seen));
         instance.memory_bytes = value_since("memory", self.latest_scan);
-        instance.cpu_percent = items("cpu")
-            .find_map(ResultItem::mean)
-            .map(|rate| rate / MICROS_PER_CPU_PERCENT);
+        let mean = |series| Some(samples(series).reduce(|a, b| a + b)? / samples(series).count() as f64);
+        let cpu_rate = self.series("cpu", Some(&name)).into_iter().find_map(mean);
+        instance.cpu_percent = cpu_rate.map(|rate| rate / MICROS_PER_CPU_PERCENT);
         if instance.memory_bytes.is_none() && instance.cpu_percent.is_none() {
             return;
         }
         let lithos_status = format!("{}/{name}", self.application);
-        let states = items("states")
+        let Some(MetricQueryResult::States { states }) = self.rules.get("states") else {
+            return;
+        };
+        let states = states
+            .iter()
+            .filter(|item| self.is_own(&item.owner, Some(&name)))
             .filter(|item| {
-                item.time >= self.latest_scan && item.label("state") != Some(lithos_status.as_str())
+                item.time >= self.latest_scan && item.key.get("state") != Some(lithos_status.as_str())
             })
             .filter_map(|item| {
-                let pid = item.label("pid").and_then(|pid| pid.parse().ok());
+                let pid = item.key.get("pid").and_then(|pid| pid.parse().ok());
                 PublishedState::new(
-                    item.label("state").unwrap_or("state"),
+                    item.key.get("state").unwrap_or("state"),
                     &item.text,
                     pid,
                     item.since,
@@ -200,20 +197,22 @@ impl<'a> ActivityMetrics<'a> {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]
     fn only_current_metrics_of_the_application_count() {
         let owner =
             |application: &str, instance: &str| json!({"application": application, "instance": instance});
-        let tip = |instance, value: u64, time: u64| json!({"owner": owner("shop", instance), "value": value, "time": time});
-        let state = |application, name: &str, since: u64, time: u64| json!({"owner": owner(application, "web.0"), "key": {"state": name, "application": "shop"}, "since": since, "time": time});
+        let tip = |instance, value: u64, time: u64| json!({"key": {}, "owner": owner("shop", instance), "value": value, "time": time});
+        let state = |application, name: &str, since: u64, time: u64| json!({"owner": owner(application, "web.0"), "key": {"state": name, "application": "shop"}, "text": "", "since": since, "time": time});
         let responses = |status: &str, values: Value| json!({"owner": {"application": "shop"}, "key": {"status": status}, "values": values});
         let body = json!({"values": {
             "requests": {"times": [9000, 7000, 5000], "series": [
                 responses("2xx", json!([4])), responses("2xx", json!([null, 2])), responses("5xx", json!([1, 1])),
             ]},
-            "cpu": {"times": [9000], "series": [{"owner": owner("shop", "web.0"), "values": [500_000]}]},
+            "cpu": {"times": [9000], "series": [{"key": {}, "owner": owner("shop", "web.0"), "values": [500_000]}]},
             "memory": {"tips": [tip("web.0", 10, 9000), tip("web.1", 20, 5000)]},
             "limit": {"tips": [tip("web.0", 30, 5000), tip("web.1", 30, 5000)]},
             "kills": {"tips": [tip("web.1", 2, 5000)]},

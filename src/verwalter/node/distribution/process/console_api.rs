@@ -5,27 +5,18 @@
 
 use cluster::ClockReading;
 use cluster::http::{HttpRequest, HttpResponse};
-use serde_derive::Deserialize;
 use serde_json::json;
 use verwalter_decisions::releases::repeat::previous_release;
 use verwalter_model::distribution::manifest::generate_version_name;
-use verwalter_model::distribution::release_request::{RedeployAction, ReleaseRequest};
+use verwalter_model::distribution::release_request::{
+    ConsoleRedeployRequest, RedeployAction, ReleaseRequest,
+};
 use verwalter_model::ssh::login::user_name;
 
 use super::release_requests;
 use super::report_api::describe_release;
 use crate::distribution::process::routes::{DistributionApiResult, parse_body};
 use crate::distribution::process::{ImageDistributionProcess, deploy_api};
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct ConsoleRedeployRequest {
-    /// The newest release that the operator has seen. It keeps a repeated request from running twice, and a
-    /// rollback from undoing a deployment that has just arrived.
-    newest: String,
-    version: Option<String>,
-    service: Option<String>,
-}
 
 pub fn list_releases(process: &ImageDistributionProcess, application: &str) -> HttpResponse {
     let history = deploy_api::release_history(process, application);

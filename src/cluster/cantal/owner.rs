@@ -10,7 +10,7 @@
 
 use serde_derive::{Deserialize, Serialize};
 
-use super::TimeSeriesKey;
+use super::key::TimeSeriesKey;
 
 pub const RELEASE_LABEL: &str = "release";
 const DERIVED_LABELS: [&str; 4] = ["application", "service", "instance", RELEASE_LABEL];

@@ -19,15 +19,17 @@ pub struct MetricQueryBudget {
     pub cpu_deadline: Duration,
 }
 
-impl MetricQueryBudget {
+impl Default for MetricQueryBudget {
     /// Creates the budget for one request.
-    pub fn new() -> MetricQueryBudget {
+    fn default() -> MetricQueryBudget {
         MetricQueryBudget {
             remaining_samples: MAX_SAMPLES,
             cpu_deadline: Duration::from_millis(monotonic::thread_cpu_millis()) + MAX_CPU_TIME,
         }
     }
+}
 
+impl MetricQueryBudget {
     /// Deducts `series * samples` samples from the budget. Returns an error if not enough remain.
     pub fn consume(&mut self, series: usize, samples: usize) -> Result<(), String> {
         let rest = self.remaining_samples.checked_sub(series.saturating_mul(samples));

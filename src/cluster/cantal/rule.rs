@@ -7,18 +7,49 @@
 //!  "functions": [["SumBy", "cgroup", "Ignore", true]]}
 //! ```
 
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use regex::{Regex, RegexBuilder};
+use serde_derive::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 use sys::time::millis;
 
-use super::MetricQueryBudget;
-use crate::history::{GaugeBucketStatistic, TimeSeriesKey, label_values};
+use super::budget::MetricQueryBudget;
+use super::key::TimeSeriesKey;
+use super::owner::label_values;
+use crate::http::{HttpMethod, OutgoingHttpRequest};
 
 /// Memory limit for a compiled regular expression. The limit is needed because any client can submit a
 /// regular expression in a query.
 const MAX_REGEX_BYTES: usize = 1 << 20;
+
+pub const QUERY_PATH: &str = "/v2/query";
+/// The agent forwards this query to all other nodes.
+pub const CLUSTER_QUERY_PATH: &str = "/v2/cluster/query";
+
+/// The body of a query request. The agent reads each rule with [`ParsedMetricQuery::parse`].
+#[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct QueryRequest {
+    pub rules: BTreeMap<String, Json>,
+}
+
+impl QueryRequest {
+    pub fn new(queries: &[(&str, &ParsedMetricQuery)]) -> QueryRequest {
+        let rules = queries
+            .iter()
+            .map(|(name, query)| (name.to_string(), query.to_json()));
+        QueryRequest {
+            rules: rules.collect(),
+        }
+    }
+
+    pub fn to_http(&self, agent: SocketAddr, path: &str) -> OutgoingHttpRequest {
+        OutgoingHttpRequest::new(HttpMethod::Post, agent, path)
+            .body("application/json", json!(self).to_string())
+    }
+}
 
 /// A parsed query against the metric history.
 #[derive(Debug, Clone)]
@@ -44,6 +75,14 @@ pub enum QueriedMetricDataset {
     Day(GaugeBucketStatistic),
     /// Metrics of the node and its services, with one value per hour.
     Month(GaugeBucketStatistic),
+}
+
+/// The statistic to read from each bucket of a downsampled gauge.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum GaugeBucketStatistic {
+    Mean,
+    Min,
+    Max,
 }
 
 const SOURCES: [(&str, QueriedMetricDataset); 8] = [
@@ -141,6 +180,12 @@ impl ParsedMetricQuery {
     }
 }
 
+/// Returns whether `rule` adds up all matching series. The other parts of the rule are not checked.
+pub fn is_sum(rule: &Json) -> bool {
+    let mut functions = rule["functions"].as_array().into_iter().flatten();
+    functions.any(|function| parse_function(function) == Ok(SeriesTransformFunction::Sum))
+}
+
 /// Splits a JSON array `["Name", argument, …]` into its name and arguments.
 fn split_call(json: &Json) -> Option<(&str, &[Json])> {
     let (name, arguments) = json.as_array()?.split_first()?;
@@ -179,7 +224,7 @@ fn parse_condition(json: &Json, budget: &MetricQueryBudget) -> Result<SeriesLabe
             SeriesLabelFilter::regex(text(0)?, &text(1)?)?
         }
         ("Has", 1) => SeriesLabelFilter::Has(text(0)?),
-        ("And", 2) => SeriesLabelFilter::And(Box::new([part(0)?, part(1)?])),
+        ("And", 2) => part(0)?.and(part(1)?),
         ("Or", 2) => SeriesLabelFilter::Or(Box::new([part(0)?, part(1)?])),
         ("Not", 1) => SeriesLabelFilter::Not(Box::new(part(0)?)),
         _ => return Err(invalid()),
@@ -234,6 +279,14 @@ impl SeriesLabelFilter {
                 ))
             }
         }
+    }
+
+    pub fn equals(label: &str, value: &str) -> SeriesLabelFilter {
+        SeriesLabelFilter::Eq(label.into(), value.into())
+    }
+
+    pub fn and(self, other: SeriesLabelFilter) -> SeriesLabelFilter {
+        SeriesLabelFilter::And(Box::new([self, other]))
     }
 
     fn to_json(&self) -> Json {
@@ -301,7 +354,7 @@ mod tests {
             (json!(["And", ["Has", "pid"], ["Has", "cgroup"]]), false),
             (json!(["Or", ["Has", "pid"], ["Has", "cgroup"]]), true),
         ] {
-            let condition = parse_condition(&json, &MetricQueryBudget::new()).unwrap();
+            let condition = parse_condition(&json, &MetricQueryBudget::default()).unwrap();
             assert_eq!(condition.matches(&key, None), expected, "{json}");
             assert_eq!(condition.to_json(), json);
         }
@@ -324,7 +377,7 @@ mod tests {
             let series = json!({"source": source, "condition": ["Has", "pid"]});
             let json = json!({"series": series, "extract": extract, "functions": functions});
             assert_eq!(
-                ParsedMetricQuery::parse(&json, &MetricQueryBudget::new())
+                ParsedMetricQuery::parse(&json, &MetricQueryBudget::default())
                     .unwrap()
                     .to_json(),
                 json
@@ -336,7 +389,7 @@ mod tests {
     fn parse_errors_list_the_valid_forms() {
         let rule = |condition: Json, extract: Json, functions: Json| {
             let json = json!({"series": {"source": "Fine", "condition": condition}, "extract": extract, "functions": functions});
-            ParsedMetricQuery::parse(&json, &MetricQueryBudget::new())
+            ParsedMetricQuery::parse(&json, &MetricQueryBudget::default())
                 .map(drop)
                 .unwrap_err()
         };

@@ -10,7 +10,7 @@ use minicbor::{Decoder, Encoder};
 
 /// The set of labels that identifies a time series, stored in canonical CBOR form.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct TimeSeriesKey(pub(super) Rc<[u8]>);
+pub struct TimeSeriesKey(pub Rc<[u8]>);
 
 impl TimeSeriesKey {
     /// Creates a key from labels in any order. If a label name is repeated, the last value wins.
@@ -87,7 +87,7 @@ impl<'de> serde::Deserialize<'de> for TimeSeriesKey {
 }
 
 /// Replaces the contents of `bytes` with the canonical encoding of `pairs`.
-pub(super) fn write(pairs: &[(&str, &str)], bytes: &mut Vec<u8>) {
+pub fn write(pairs: &[(&str, &str)], bytes: &mut Vec<u8>) {
     bytes.clear();
     if pairs.is_empty() {
         return;
