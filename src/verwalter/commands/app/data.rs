@@ -205,13 +205,8 @@ impl DataClient {
     }
 
     pub fn ssh(&self, node: &String, action: ApplicationSshAction) -> Result<std::process::Command, String> {
-        ssh::command(
-            &self.target,
-            node,
-            self.view.hosts.get(node).unwrap_or(node),
-            action,
-            false,
-        )
+        let host = self.view.hosts.get(node).unwrap_or(node);
+        Ok(ssh::command(&self.target, node, host, action, false)?)
     }
 
     fn query<T: serde::de::DeserializeOwned>(

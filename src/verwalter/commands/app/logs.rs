@@ -18,6 +18,7 @@ use verwalter_model::ssh::requests::{
 
 use super::ssh;
 use super::target::ApplicationTarget;
+use crate::transport::ConnectError;
 use crate::transport::openssh::{SSH_FAILURE, failure_reason, is_key_refusal, spawn_error};
 
 /// Time for which new lines are collected from all nodes before they are sorted and printed.
@@ -126,7 +127,7 @@ pub fn print(
             if stream.retry_at.take_if(|at| *at <= deadline).is_some() {
                 let after = stream.cursor.or(query.since.is_none().then_some(start));
                 // While no entry node is reachable, the stream's first failure has already been reported.
-                if let Err(reason) = stream.connect(
+                if let Err(error) = stream.connect(
                     target,
                     ApplicationLogQuery {
                         after,
@@ -134,7 +135,10 @@ pub fn print(
                     },
                 ) {
                     stream.disconnect(true);
-                    stream.refusal = is_key_refusal(&reason).then_some(reason);
+                    stream.refusal = match error {
+                        ConnectError::KeyRefused(reason) => Some(reason),
+                        ConnectError::Other(_) => None,
+                    };
                 }
             }
         }
@@ -241,7 +245,11 @@ fn print_lines(lines: Vec<String>) -> Result<(), String> {
 }
 
 impl NodeLogStream {
-    fn connect(&mut self, target: &ApplicationTarget, mut query: ApplicationLogQuery) -> Result<(), String> {
+    fn connect(
+        &mut self,
+        target: &ApplicationTarget,
+        mut query: ApplicationLogQuery,
+    ) -> Result<(), ConnectError> {
         query.process.clone_from(&self.process);
         let mut command = ssh::command(
             target,

@@ -5,6 +5,7 @@ use std::process::Command;
 use verwalter_model::ssh::requests::{ApplicationSshAction, ApplicationSshRequest};
 
 use super::target::ApplicationTarget;
+use crate::transport::ConnectError;
 use crate::transport::openssh::{DEFAULT_CONFIG_FILES, SshCredentials, SshRequest};
 
 /// `host` is the address of `node`, which is used only without an SSH destination.
@@ -14,7 +15,7 @@ pub fn command(
     host: &str,
     action: ApplicationSshAction,
     has_terminal: bool,
-) -> Result<Command, String> {
+) -> Result<Command, ConnectError> {
     let request = ApplicationSshRequest {
         application: target.application.clone(),
         action,

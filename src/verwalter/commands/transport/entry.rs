@@ -33,6 +33,26 @@ pub struct EntryConnection {
     pub greeting: RelayGreeting,
 }
 
+/// The reason why no node can be reached. Each variant has the complete message.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub enum ConnectError {
+    /// At least one node has refused the client's key, so that a retry is unlikely to succeed.
+    KeyRefused(String),
+    Other(String),
+}
+
+impl From<String> for ConnectError {
+    fn from(message: String) -> ConnectError {
+        ConnectError::Other(message)
+    }
+}
+
+impl From<ConnectError> for String {
+    fn from((ConnectError::KeyRefused(message) | ConnectError::Other(message)): ConnectError) -> String {
+        message
+    }
+}
+
 #[derive(Debug)]
 struct SshMaster {
     destination: SshDestination,
@@ -48,7 +68,7 @@ pub struct EntrySelector {
     current: Option<(SshMaster, EntryConnection)>,
     /// Earlier connections, on which a command may still be running.
     retired: Vec<SshMaster>,
-    last_failure: Option<(Instant, String)>,
+    last_failure: Option<(Instant, ConnectError)>,
     attempt_count: usize,
     pub compresses: bool,
     pub directory: LockedTempDir,
@@ -75,7 +95,7 @@ impl EntrySelector {
     }
 
     /// Returns the current connection. Connects first if there is none, or if its node has failed.
-    pub fn connection(&mut self) -> Result<EntryConnection, String> {
+    pub fn connection(&mut self) -> Result<EntryConnection, ConnectError> {
         if let Some((master, _)) = self.current.take_if(|(master, _)| master.has_ended()) {
             self.destinations
                 .sort_by_key(|destination| *destination == master.destination);
@@ -99,10 +119,11 @@ impl EntrySelector {
         Ok(connection)
     }
 
-    fn connect(&mut self) -> Result<(SshMaster, RelayGreeting), String> {
+    fn connect(&mut self) -> Result<(SshMaster, RelayGreeting), ConnectError> {
         let mut untried = VecDeque::from(self.destinations.clone());
         let (mut attempts, mut errors) = (Vec::<SshMaster>::new(), Vec::new());
         let mut deadline = Instant::now();
+        let mut is_key_refused = false;
         loop {
             if attempts.is_empty() || Instant::now() >= deadline {
                 let Some(destination) = untried.pop_front() else {
@@ -126,7 +147,11 @@ impl EntrySelector {
             match master.read_greeting() {
                 Ok(Some(greeting)) => return Ok((master, greeting)),
                 Ok(None) => attempts.push(master),
-                Err(reason) => errors.push(self.explain_failure(&mut master, &reason)?),
+                Err(reason) => {
+                    let failure = LoginFailure::classify(master.process.exit_code(), &reason);
+                    is_key_refused |= failure == LoginFailure::KeyRefused;
+                    errors.push(self.explain_failure(&master.destination, failure, &reason)?);
+                }
             }
         }
         errors.extend(attempts.iter().map(|master| {
@@ -135,10 +160,11 @@ impl EntrySelector {
                 master.destination
             )
         }));
-        Err(format!(
-            "cannot connect to the cluster:\n  {}",
-            errors.join("\n  ")
-        ))
+        let message = format!("cannot connect to the cluster:\n  {}", errors.join("\n  "));
+        Err(match is_key_refused {
+            true => ConnectError::KeyRefused(message),
+            false => ConnectError::Other(message),
+        })
     }
 
     fn start(&mut self, destination: SshDestination) -> Result<SshMaster, String> {
@@ -170,9 +196,13 @@ impl EntrySelector {
     }
 
     /// Adds the next step to `reason`. Returns `Err` for a wrong host key, which another node must not hide.
-    fn explain_failure(&self, master: &mut SshMaster, reason: &str) -> Result<String, String> {
-        let destination = &master.destination;
-        let hint = match LoginFailure::classify(master.process.exit_code(), reason) {
+    fn explain_failure(
+        &self,
+        destination: &SshDestination,
+        failure: LoginFailure,
+        reason: &str,
+    ) -> Result<String, String> {
+        let hint = match failure {
             LoginFailure::UnknownHostKey => {
                 let hint = match &self.credentials.known_hosts {
                     Some(path) => format!("run `verwalter setup` for it and update {}", path.display()),

@@ -30,6 +30,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use self::destination::SshDestination;
+pub use self::entry::ConnectError;
 use self::entry::EntrySelector;
 use self::openssh::SshCredentials;
 use self::sessions::EntrySource;

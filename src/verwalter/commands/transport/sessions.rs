@@ -12,7 +12,7 @@ use sys::host_program;
 use verwalter_model::remote::{DEFAULT_DEPLOY_PORT, DEFAULT_PORT};
 use verwalter_model::ssh::relay::{RelayGreeting, RelayRequest, RelayService, is_node_name};
 
-use super::entry::{EntryConnection, EntrySelector};
+use super::entry::{ConnectError, EntryConnection, EntrySelector};
 use super::openssh::{DEFAULT_CONFIG_FILES, SshCredentials, SshRequest, known_hosts_text};
 use super::sharing;
 use super::streams::SshProcess;
@@ -28,7 +28,7 @@ pub(super) enum EntrySource {
 }
 
 impl EntrySource {
-    fn connection(&self) -> Result<EntryConnection, String> {
+    fn connection(&self) -> Result<EntryConnection, ConnectError> {
         match self {
             EntrySource::Own(selector) => selector.borrow_mut().connection(),
             EntrySource::Shared(socket) => sharing::request_connection(socket),
@@ -87,7 +87,7 @@ impl SshTransport {
         node: &str,
         request: SshRequest<'_>,
         has_terminal: bool,
-    ) -> Result<Command, String> {
+    ) -> Result<Command, ConnectError> {
         let entry = self.source.connection()?;
         if node == entry.greeting.node {
             let mut ssh = host_program::interruptible_command("ssh");

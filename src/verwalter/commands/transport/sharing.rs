@@ -13,7 +13,7 @@ use sys::poll;
 use verwalter_model::failure::CommandResult;
 
 use super::destination::SshDestination;
-use super::entry::{EntryConnection, EntrySelector};
+use super::entry::{ConnectError, EntryConnection, EntrySelector};
 use super::openssh::SshCredentials;
 
 const SCHEME: &str = "shared://";
@@ -42,8 +42,8 @@ pub fn serve(destinations: &[String], credentials: SshCredentials, compresses: b
     Ok(())
 }
 
-pub(super) fn request_connection(socket: &Path) -> Result<EntryConnection, String> {
+pub(super) fn request_connection(socket: &Path) -> Result<EntryConnection, ConnectError> {
     let response = UnixStream::connect(socket).and_then(io::read_to_string);
-    serde_json::from_str(&response.unwrap_or_default())
-        .unwrap_or_else(|_| Err("the shared SSH connection has ended; run the command again".into()))
+    let response = serde_json::from_str(&response.unwrap_or_default());
+    response.map_err(|_| "the shared SSH connection has ended; run the command again".to_string())?
 }
