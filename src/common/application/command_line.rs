@@ -30,7 +30,7 @@ pub const DRY_RUN: CliOption = flag(&["--dry-run"]).help("Print the plan without
 pub const VERBOSE: CliOption = flag(&["-v", "--verbose"]).help("Show every step and the complete plan");
 pub const WAIT: CliOption = option(&["--wait"], "DURATION")
     .once()
-    .help("How long to wait for the rollout");
+    .help("How long to wait for the rollout (default: 15m)");
 pub const DETACH_VOLUME: CliOption = option(&["--detach-volume"], "NAME")
     .help("Confirm that the release detaches this volume, whose data stays on disk; may be repeated");
 pub const DOWNGRADE: CliOption = flag(&["--downgrade-data-stores"]);
@@ -38,7 +38,7 @@ pub const RESTORE_SECRETS: CliOption =
     flag(&["--restore-secrets"]).help("Also restore the earlier values of secrets that have been replaced");
 pub const AT: CliOption = option(&["--at"], "TIME")
     .once()
-    .help("Restore PostgreSQL as of this time, such as 10m or '2026-12-24 18:00:00'");
+    .help("Use PostgreSQL's data as of this time, such as 10m or '2026-12-24 18:00:00'");
 /// Marks the options of `vagga restore` that do not apply to the development volumes.
 pub const NEEDS_ON: &str = "needs --on";
 
@@ -57,7 +57,7 @@ options! {
             "Any node, as ssh://HOST[:PORT], or as HOST[:PORT] for its unencrypted port 8380. Repeat the option to add \
              fallback nodes",
         ),
-        /// Private OpenSSH ed25519 key, without a passphrase, that is authorized on the nodes
+        /// Private OpenSSH ed25519 key without a passphrase: a deploy key of the application, or an owner's key
         key: Option<PathBuf> = file_option(&["--key"]),
         /// Accept only the SSH host keys in this file, such as cluster/known_hosts
         known_hosts: Option<PathBuf> = file_option(&["--known-hosts"]),
@@ -86,15 +86,16 @@ options! {
     pub struct LogLineOptions {
         /// Keep printing new output
         follow: bool = flag(&["-f", "--follow"]),
-        /// Show only the last NUMBER lines of each service, or `all`
+        /// Show only the last NUMBER lines of each service, or `all` (default for an application: 100, or all with
+        /// --since)
         tail: Option<String> = option(&["-n", "--tail"], "NUMBER").once(),
         /// Show the lines since this time, such as 10m, 2h, 2026-12-24 or 2026-12-24T18:00:00Z
         since: Option<String> = option(&["--since"], "TIME").once(),
         /// Show the lines up to this time, in the same forms as --since
         until: Option<String> = option(&["--until"], "TIME").once(),
-        /// Show the time of each line, in UTC
+        /// Show the time of each line, in UTC; an application's prefix already has it
         timestamps: bool = flag(&["-t", "--timestamps"]),
-        /// Omit the prefix of each line
+        /// Omit the prefix of each line, and an application's starts and exits
         no_prefix: bool = flag(&["--no-log-prefix"]),
     }
 
@@ -187,24 +188,23 @@ options! {
     }
 
     pub struct RestoreOptions {
-        /// Use a backup of this application; without --on, fill the development volumes
+        /// Use a backup of this application
         from: Option<String> = option(&["--from"], "APP").once(),
         time: PointInTimeOptions,
-        /// With --on, replace only this volume; may be repeated
+        /// Replace only this volume; may be repeated
         volumes: Vec<String> = option(&["--volume"], "NAME").tags(&[NEEDS_ON]),
-        /// With --on, return to the data from before the last restore
+        /// Return to the data from before the last restore
         undo: bool = flag(&["--undo"]).tags(&[NEEDS_ON]),
-        /// With --on, return to the data's release without asking (the default with --yes)
+        /// Return to the data's release without asking (the default with --yes)
         with_release: bool = flag(&["--with-release"]).tags(&[NEEDS_ON]),
-        /// With --on, keep the running release, even if the data belongs to another one
+        /// Keep the running release, even if the data belongs to another one
         data_only: bool = flag(&["--data-only"]).tags(&[NEEDS_ON]),
-        /// With --on, also restore the earlier values of secrets that have been replaced
         restores_secrets: bool = RESTORE_SECRETS.tags(&[NEEDS_ON]),
         /// Replace the data without asking
-        yes: bool = flag(&["--yes"]),
-        /// With --on, let the volumes that the backup lacks start empty
+        yes: bool = flag(&["-y", "--yes"]),
+        /// Let the volumes that the backup lacks start empty
         allows_empty_volumes: bool = flag(&["--allow-empty-volumes"]).tags(&[NEEDS_ON]),
-        /// With --on and --from, accept that the application can repeat the other one's payments and mail
+        /// With --from, accept that the application can repeat the other one's payments and mail
         unsealed: bool = flag(&["--unsealed"]).tags(&[NEEDS_ON]),
         /// Backup to restore, or restore to undo (default: the latest)
         id: Option<String> = positional("id"),
@@ -241,27 +241,6 @@ options! {
     }
 }
 
-/// The names and the help of the options whose usual help is wrong or incomplete in `verwalter app`.
-#[rustfmt::skip]
-const APP_WORDING: &[(&[&str], &str)] = &[
-    (&["--to"], "Any node, as ssh://HOST[:PORT], or as HOST[:PORT] for its unencrypted port 8380. Repeat the option to add fallback nodes (default: the cluster of this workstation)"),
-    (&["--key"], "Private deploy key of the application, or an owner's key"),
-    (&["--wait"], "How long to wait for the rollout (default 15m)"),
-    (&["-n", "--tail"], "Number of recent lines to print, or all (default 100, or all with --since)"),
-    (&["-t", "--timestamps"], "Print the times even with --no-log-prefix"),
-    (&["--no-log-prefix"], "Print only the output, without times, nodes, instances, starts and exits"),
-    (&["--from"], "Restore a backup of this application"),
-    (&["--at"], "Use PostgreSQL's data as of this time, such as 10m or 2026-12-24T18:00:00Z"),
-    (&["--volume"], "Replace only this volume; may be repeated"),
-    (&["--undo"], "Return to the volumes that the last restore has replaced"),
-    (&["--with-release"], "Return to the data's release without asking (the default with --yes)"),
-    (&["--data-only"], "Keep the running release, even if the data belongs to another one"),
-    (RESTORE_SECRETS.names, RESTORE_SECRETS.help),
-    (&["--allow-empty-volumes"], "Let the volumes that the backup lacks start empty"),
-    (&["--unsealed"], "With --from, accept that the application can repeat the other one's payments and mail"),
-    (&["-y", "--yes"], "Do not ask for confirmation"),
-];
-
 /// The command line of a subcommand of `verwalter app` whose own options are `T`.
 #[derive(Debug, Clone)]
 pub struct ApplicationCommand<T> {
@@ -277,24 +256,8 @@ impl<T: CliOptions> ApplicationCommand<T> {
         Field::group::<T>(),
     ];
     // The length of an array cannot depend on `T`, so these arrays have unused elements.
-    const PADDED_FLAGS: &[CliOption; 16] = &with_app_wording(flags(Self::FIELDS));
+    const PADDED_FLAGS: &[CliOption; 16] = &flags(Self::FIELDS);
     const PADDED_POSITIONALS: &[PositionalArg; 4] = &positionals(Self::FIELDS);
-}
-
-const fn with_app_wording<const N: usize>(mut options: [CliOption; N]) -> [CliOption; N] {
-    let mut remaining = options.as_mut_slice();
-    while let [option, rest @ ..] = remaining {
-        let mut rows = APP_WORDING;
-        while let [(names, help), later @ ..] = rows {
-            if names[names.len() - 1].eq_ignore_ascii_case(option.names[option.names.len() - 1]) {
-                option.names = names;
-                option.help = help;
-            }
-            rows = later;
-        }
-        remaining = rest;
-    }
-    options
 }
 
 impl<T: CliOptions> CliOptions for ApplicationCommand<T> {

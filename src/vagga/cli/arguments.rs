@@ -56,10 +56,7 @@ pub fn parse_arguments(
         ProjectCommandConfig::Command(c) => forward_or_parse(&c.run, c.accepts_arguments),
         ProjectCommandConfig::CapsuleCommand(c) => forward_or_parse(&c.run, c.accepts_arguments),
         ProjectCommandConfig::Supervise(group) if group.keeps_running() => {
-            let mut action = parse_options(name, command, args, |options, grammar| {
-                up_action(name, group, options, grammar)
-            })
-            .map_err(|failure| {
+            let mut action = parse_options(name, command, args, up_action).map_err(|failure| {
                 if args.iter().any(|arg| arg == "--on") {
                     failure.with_hint(compose_hints::DEPLOY)
                 } else {
@@ -67,9 +64,7 @@ pub fn parse_arguments(
                 }
             })?;
             if let ProjectCommandCliAction::Run(arguments, mode) = &mut action {
-                select_with_dependencies(name, group, arguments)?;
-                check_up_options(group, arguments, *mode)
-                    .map_err(|text| usage_error(format!("vagga {name}: {text}")))?;
+                complete_up_options(name, group, arguments, *mode)?;
             }
             Ok(action)
         }
@@ -88,6 +83,22 @@ pub fn parse_arguments(
             }
         }),
     }
+}
+
+/// Checks the options of the `keep-running` group `name`, and fills in the fields that depend on others.
+pub fn complete_up_options(
+    name: &str,
+    group: &ServiceGroupConfig,
+    arguments: &mut UserCommandArguments,
+    mode: Option<ContainerRebuildPolicy>,
+) -> Result<(), VaggaError> {
+    let up = &mut arguments.up;
+    up.abort_on_exit |= up.aborts_only_on_failure || up.exit_code_from.is_some();
+    up.wait_timeout.take_if(|time| time.is_zero());
+    hide_unattached_services(name, group, up)?;
+    arguments.detach |= arguments.wait;
+    select_with_dependencies(name, group, arguments)?;
+    check_up_options(group, arguments, mode).map_err(|text| usage_error(format!("vagga {name}: {text}")))
 }
 
 fn check_up_options(
@@ -132,41 +143,35 @@ fn unknown_service(name: &str, group: &ServiceGroupConfig, service: &str) -> Vag
     ))
 }
 
-/// Returns the services whose output `--attach` and `--no-attach` hide.
-fn hidden_services(
+/// Hides the output of the services that `--attach` does not name.
+fn hide_unattached_services(
     name: &str,
     group: &ServiceGroupConfig,
-    shown: &[String],
-    mut hidden: Vec<String>,
-) -> Result<Vec<String>, VaggaError> {
-    if let Some(unknown) = shown
-        .iter()
-        .chain(&hidden)
-        .find(|service| !group.children.contains_key(*service))
-    {
+    up: &mut UpOptions,
+) -> Result<(), VaggaError> {
+    let mut given = up.attach.iter().chain(&up.hidden);
+    if let Some(unknown) = given.find(|service| !group.children.contains_key(*service)) {
         return Err(unknown_service(name, group, unknown));
     }
-    if !shown.is_empty() {
-        hidden.extend(
-            group
-                .children
-                .keys()
-                .filter(|service| !shown.contains(service))
-                .cloned(),
-        );
+    if !up.attach.is_empty() {
+        let others = group
+            .children
+            .keys()
+            .filter(|service| !up.attach.contains(service));
+        up.hidden.extend(others.cloned());
     }
-    Ok(hidden)
+    Ok(())
 }
 
-/// Moves the services in the positional arguments to `only`, and adds their dependencies unless excluded.
+/// Adds the named services to `only`, with their dependencies unless excluded.
 fn select_with_dependencies(
     name: &str,
     group: &ServiceGroupConfig,
     arguments: &mut UserCommandArguments,
 ) -> Result<(), VaggaError> {
     let allowed = select_services(&group.children, &[], &arguments.exclude);
-    arguments.up.named = [arguments.only.as_slice(), &arguments.positional].concat();
-    let mut pending = std::mem::take(&mut arguments.positional);
+    let mut pending = std::mem::take(&mut arguments.up.named);
+    arguments.up.named = [arguments.only.as_slice(), &pending].concat();
     while let Some(word) = pending.pop() {
         let services = select_services(&group.children, std::slice::from_ref(&word), &[]);
         if services.is_empty() {
@@ -244,42 +249,21 @@ fn parse_options<T: CliOptions>(
 fn group_action(options: GroupOptions, mut arguments: UserCommandArguments) -> ProjectCommandCliAction {
     arguments.only = options.only;
     arguments.exclude = options.exclude;
-    ProjectCommandCliAction::Run(arguments, options.build_mode.map(Into::into))
+    ProjectCommandCliAction::Run(arguments, options.build_mode)
 }
 
 fn up_action(
-    name: &str,
-    group: &ServiceGroupConfig,
     options: KeepRunningOptions,
     grammar: &CommandLineGrammar<'_>,
 ) -> Result<ProjectCommandCliAction, VaggaError> {
-    if options.abort_on_failure && options.abort_on_exit {
+    if options.up.aborts_only_on_failure && options.up.abort_on_exit {
         let text = "use only one of --abort-on-container-exit and --abort-on-container-failure";
         return Err(usage_error(grammar.usage_error(text)));
     }
     let arguments = UserCommandArguments {
-        positional: options.services,
-        detach: options.detach || options.wait,
+        detach: options.detach,
         wait: options.wait,
-        up: UpOptions {
-            named: Vec::new(),
-            build: options.build,
-            force_recreate: options.force_recreate,
-            no_recreate: options.no_recreate,
-            hidden: hidden_services(name, group, &options.attach, options.no_attach)?,
-            no_deps: options.no_deps,
-            remove_orphans: options.remove_orphans,
-            renew_anonymous_volumes: options.renew_anonymous_volumes,
-            abort_on_exit: options.abort_on_exit
-                || options.abort_on_failure
-                || options.exit_code_from.is_some(),
-            aborts_only_on_failure: options.abort_on_failure,
-            pull: options.pull.unwrap_or_default(),
-            stop_timeout: options.stop_timeout.duration,
-            wait_timeout: options.wait_timeout.filter(|time| !time.is_zero()),
-            exit_code_from: options.exit_code_from,
-            watch: options.watch,
-        },
+        up: options.up,
         ..UserCommandArguments::default()
     };
     Ok(group_action(options.group, arguments))

@@ -10,13 +10,13 @@ use std::path::PathBuf;
 use common::cli::EarlyExit;
 use vagga_base::failure::{VaggaError, exit};
 use vagga_base::log;
-use vagga_base::options::VaggaGlobalOptions;
+use vagga_base::options::{FILE, PROJECT_DIRECTORY, VaggaGlobalOptions};
 use vagga_project::config::{VaggaProject, owner};
 
 use super::builtin::BuiltinCommand;
 use super::resolve;
 use super::run::{self, RequestedProjectCommand};
-use super::table::{FILE, GLOBAL_GRAMMAR, GlobalOptions, PROJECT_DIRECTORY};
+use super::table::{GLOBAL_GRAMMAR, GlobalOptions};
 use super::{commands, compose_consent, globals, help, invocation, listing, output, project};
 
 /// Runs vagga with the process's arguments, environment and current directory, and returns the exit code.
@@ -111,8 +111,9 @@ pub fn version() -> String {
 
 /// Runs the command selected by a successfully parsed command line.
 fn run_parsed(options: &GlobalOptions) -> Result<u8, VaggaError> {
-    let mut globals = globals::read(options.clone());
-    let multi_commands = options.run_multi.clone();
+    let mut globals = options.globals.clone();
+    globals.project_name.take_if(|name| name.is_empty());
+    let multi_commands = std::mem::take(&mut globals.run_multi);
     let Some(name) = &options.command else {
         globals::check(&globals, options, None)?;
         return if multi_commands.is_empty() {

@@ -75,7 +75,7 @@ pub fn services(config: &ProjectConfig) -> impl Iterator<Item = (&str, &str, &st
 
 /// Returns whether the argument `name` of `run`, `build` or `pull` means a service and not a container.
 pub fn means_service(config: &ProjectConfig, globals: &VaggaGlobalOptions, name: &str) -> bool {
-    (globals.has_plain_name || !config.containers.contains_key(name))
+    (globals.has_plain_name() || !config.containers.contains_key(name))
         && services(config)
             .any(|(group, service, _)| name == service || name.split_once('/') == Some((group, service)))
 }

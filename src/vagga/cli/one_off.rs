@@ -13,7 +13,7 @@ use vagga_run::running_groups::RunningServiceGroups;
 use vagga_run::{UpOptions, UserCommandArguments};
 
 use super::prerequisites::ProjectCommandInvocation;
-use super::run::{RequestedProjectCommand, check_use_env, run_commands};
+use super::run::{check_use_env, run_group};
 
 /// Runs `command` with the settings of the service `name`, which has the form `[GROUP/]SERVICE`. Only the command
 /// gets the `external_volumes`, and not the builds or the dependencies.
@@ -118,20 +118,16 @@ fn start_dependencies(
         service.group_name
     };
     let group = running.map_or(default_group, |group| group.name());
-    for (option, names) in [
-        ("-d", &service.config.dependencies.after_start),
-        ("--wait", &service.config.dependencies.after),
+    for (waits, names) in [
+        (false, &service.config.dependencies.after_start),
+        (true, &service.config.dependencies.after),
     ] {
-        let mut start = RequestedProjectCommand {
-            name_or_alias: group.into(),
-            args: [&[option.into()], names.as_slice()].concat(),
-        };
-        if rebuilds {
-            start.args.insert(0, "--build".into());
-        }
+        let mut start = UserCommandArguments::detached(names.clone());
+        start.wait = waits;
+        start.up.build = rebuilds;
         let is_started = match names.as_slice() {
             [] => true,
-            _ if service.group.keeps_running() => run_commands(project, globals.clone(), vec![start])? == 0,
+            _ if service.group.keeps_running() => run_group(project, globals, group, start)? == 0,
             _ => running.is_some(),
         };
         if !is_started {

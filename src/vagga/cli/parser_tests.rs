@@ -2,10 +2,11 @@
 
 use common::cli::{CliOptions, CommandLineGrammar, EarlyExit};
 use proptest::prelude::*;
+use vagga_base::options::ContainerRebuildPolicy;
 
 use crate::builtin::BuiltinCommand;
 use crate::commands::ALL;
-use crate::table::{BuildMode, GLOBAL_GRAMMAR, GlobalOptions, GroupOptions};
+use crate::table::{GLOBAL_GRAMMAR, GlobalOptions, GroupOptions};
 
 fn words(line: &str) -> Vec<String> {
     line.split_whitespace().map(String::from).collect()
@@ -35,9 +36,12 @@ fn builtin_error(name: &str, line: &str) -> String {
 #[test]
 fn options_end_at_the_command() {
     let options = global("-EX=1 --env Y=2 -e Z --no-build cmd --help -x -- y");
-    assert_eq!(options.environ, ["X=1", "Y=2"]);
-    assert_eq!(options.use_env, ["Z"]);
-    assert!(matches!(options.build_mode, Some(BuildMode::Never)));
+    assert_eq!(
+        options.globals.environ,
+        [("X".into(), Some("1".into())), ("Y".into(), Some("2".into()))]
+    );
+    assert_eq!(options.globals.use_env, ["Z"]);
+    assert_eq!(options.globals.build_mode, ContainerRebuildPolicy::NoBuild);
     assert_eq!(options.command.unwrap(), "cmd");
     assert_eq!(options.args, ["--help", "-x", "--", "y"]);
     assert_eq!(global("-- x").command.unwrap(), "--");
@@ -47,8 +51,8 @@ fn options_end_at_the_command() {
 #[test]
 fn run_multi_takes_words_up_to_an_option() {
     let options = global("-m a b --no-net");
-    assert_eq!(options.run_multi, ["a", "b"]);
-    assert!(options.isolate_network && options.command.is_none());
+    assert_eq!(options.globals.run_multi, ["a", "b"]);
+    assert!(options.globals.isolate_network && options.command.is_none());
     assert!(global("-m").given.is_empty());
     assert_eq!(global("-m a -- b").args, ["b"]);
     assert!(parse_error(&GLOBAL_GRAMMAR, "-m --no-build").contains("requires an argument"));

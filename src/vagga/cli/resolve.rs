@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use common::cli::OptionValueKind;
 use common::config::document::read_inside;
 use vagga_base::failure::{VaggaError, exit};
-use vagga_base::options::VaggaGlobalOptions;
+use vagga_base::options::{BuiltinName, FILE, VaggaGlobalOptions};
 use vagga_deploy::release::DeployOptions;
 use vagga_project::config::{ProjectConfig, load};
 
@@ -13,7 +13,6 @@ use super::builtin::BuiltinCommand;
 use super::commands::application::{self, WITH_ON};
 use super::commands::{ALL, deploy};
 use super::project;
-use super::table::FILE;
 
 /// The commands of `vagga.yaml` and its mixins. A Compose file adds only `up` and its aliases, so it is not read.
 #[derive(Default)]
@@ -81,7 +80,10 @@ pub fn builtin(
         }
         return Ok(None);
     }
-    globals.has_plain_name = name == builtin.name;
+    globals.builtin_name = match name == builtin.name {
+        true => BuiltinName::Plain,
+        false => BuiltinName::WithUnderscore,
+    };
     if remote.is_some() {
         take_on_option(builtin, args, globals)?;
     }
@@ -102,7 +104,7 @@ pub fn builtin(
                 globals.application = Some(application::only_application(globals)?)
             }
             // A Compose user who writes `deploy web` does not mean the bare image that `_deploy web` uploads.
-            _ if globals.has_plain_name => {}
+            _ if globals.has_plain_name() => {}
             _ => return Ok(local),
         }
         return Ok(remote);
@@ -170,7 +172,7 @@ fn take_on_option(
         }
         args.extend(words.by_ref().take(has_value.into()));
     }
-    if globals.has_plain_name && globals.application.is_none() && words.as_slice().iter().any(is_on) {
+    if globals.has_plain_name() && globals.application.is_none() && words.as_slice().iter().any(is_on) {
         log::warn!(
             "running on this host, because --on is an argument of the program; to run in production, \
              put --on before the service"

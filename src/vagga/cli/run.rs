@@ -11,6 +11,8 @@ use vagga_project::config::{ProjectCommandConfig, VaggaProject, references};
 use vagga_project::images::build;
 use vagga_project::storage::ProjectStorage;
 use vagga_run as run;
+use vagga_run::UserCommandArguments;
+use vagga_run::keep_running::group_config;
 use vagga_run::setup::persistent;
 use vagga_run::setup::spawner::NetworkToJoin;
 use vagga_run::supervision::background::{
@@ -47,16 +49,50 @@ pub fn run_commands(
         let (name, command) = names::find(&project.config, &name_or_alias)?;
         match arguments::parse_arguments(name, command, &args)? {
             ProjectCommandCliAction::Help(text) => return output::out(&sanitize_for_terminal(&text)),
-            ProjectCommandCliAction::Run(mut arguments, mode) => {
-                arguments.up.remove_orphans = removes_orphans(project, arguments.up.remove_orphans);
+            ProjectCommandCliAction::Run(arguments, mode) => {
                 globals.build_mode = mode.unwrap_or(globals.build_mode);
                 let name = name.to_string();
                 requested.push(ProjectCommandInvocation { name, arguments });
             }
         }
     }
-    check_use_env(&globals)?;
-    let storage = ProjectStorage::open_for_run(project, &globals)?;
+    run_parsed(project, &globals, requested, &typed_names)
+}
+
+/// Runs the `keep-running` group `name` on behalf of a built-in command. `arguments` has the options of `up`.
+pub fn run_group(
+    project: &VaggaProject,
+    globals: &VaggaGlobalOptions,
+    name: &str,
+    mut arguments: UserCommandArguments,
+) -> Result<u8, VaggaError> {
+    let group = group_config(project, name)?;
+    if !group.keeps_running() || group.common.options.is_some() {
+        return Err(
+            VaggaError::new(format!("{name} does not accept the options of `up`"))
+                .with_hint(format!("start its services with `vagga {name}`")),
+        );
+    }
+    arguments::complete_up_options(name, group, &mut arguments, None)?;
+    let task = ProjectCommandInvocation {
+        name: name.into(),
+        arguments,
+    };
+    run_parsed(project, globals, vec![task], &[name.into()])
+}
+
+/// `typed_names` has the name or alias with which each of `requested` was called.
+fn run_parsed(
+    project: &VaggaProject,
+    globals: &VaggaGlobalOptions,
+    mut requested: Vec<ProjectCommandInvocation>,
+    typed_names: &[String],
+) -> Result<u8, VaggaError> {
+    for task in &mut requested {
+        task.arguments.up.remove_orphans = removes_orphans(project, task.arguments.up.remove_orphans);
+    }
+    check_use_env(globals)?;
+    let storage = ProjectStorage::open_for_run(project, globals)?;
     let requested_names: Vec<String> = requested.iter().map(|task| task.name.clone()).collect();
     let missing = RefCell::new(BTreeSet::new());
     let tasks = if globals.no_prerequisites {
@@ -75,7 +111,7 @@ pub fn run_commands(
         };
         prerequisites::expand(&project.config, requested, &is_missing)?
     };
-    let project = &*profiles::select(project, &tasks, &typed_names)?;
+    let project = &*profiles::select(project, &tasks, typed_names)?;
     // The watcher starts before the build, so that it also finds the edits that are made meanwhile.
     let watcher = tasks
         .last()
@@ -89,7 +125,7 @@ pub fn run_commands(
     let sequence = CommandSequenceRunner {
         project,
         storage: &storage,
-        globals: &globals,
+        globals,
         requested_names,
         missing_volumes: missing.into_inner(),
         watcher: RefCell::new(watcher),

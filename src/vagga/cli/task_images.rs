@@ -27,7 +27,7 @@ fn pull(
     task: &ProjectCommandInvocation,
     mode: ContainerRebuildPolicy,
 ) -> Result<(), VaggaError> {
-    let policy = task.arguments.up.pull;
+    let policy = task.arguments.up.pull.unwrap_or_default();
     if policy == ImagePullPolicy::Missing {
         return Ok(());
     }

@@ -6,6 +6,7 @@ use std::os::fd::BorrowedFd;
 use vagga_base::failure::VaggaError;
 use vagga_base::options::VaggaGlobalOptions;
 use vagga_project::config::{ServiceSpec, VaggaProject};
+use vagga_run::UserCommandArguments;
 use vagga_run::attach::FileChangeHandler;
 use vagga_run::keep_running::{self, group_config};
 use vagga_run::setup::registry::RegisteredServiceGroup;
@@ -14,7 +15,7 @@ use vagga_run::supervision::control::ServiceGroupControlRequest;
 use vagga_run::watch::{SourceWatcher, sync};
 
 use super::prerequisites::{ProjectCommandInvocation, selected_services};
-use super::run::{RequestedProjectCommand, run_commands};
+use super::run::run_group;
 
 /// Starts to watch the project if `task` has `--watch`.
 pub fn prepare(
@@ -113,23 +114,20 @@ impl<'a> WatchSession<'a> {
     }
 
     fn rebuild(&self, group: &str, services: &BTreeSet<&str>) -> Result<u8, VaggaError> {
-        let args = ["--detach", "--build", "--no-deps"]
-            .iter()
-            .chain(services)
-            .map(ToString::to_string)
-            .collect();
+        let mut arguments =
+            UserCommandArguments::detached(services.iter().map(ToString::to_string).collect());
+        arguments.up.build = true;
+        arguments.up.no_deps = true;
         let globals = VaggaGlobalOptions {
             no_prerequisites: true,
             ..self.globals.clone()
         };
         // The changed file may be a Dockerfile, which is read with the project.
-        run_commands(
+        run_group(
             &super::project::load_checked(&globals)?,
-            globals,
-            vec![RequestedProjectCommand {
-                name_or_alias: group.into(),
-                args,
-            }],
+            &globals,
+            group,
+            arguments,
         )
     }
 }

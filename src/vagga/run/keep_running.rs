@@ -59,7 +59,7 @@ pub fn run(
     let leaves_dependencies = is_compose && args.only.iter().any(|service| !args.up.named.contains(service));
     let is_detached = args.detach
         || args.up.abort_on_exit
-        || args.up.stop_timeout.is_some()
+        || args.up.stop_timeout.duration.is_some()
         || leaves_dependencies
         || watcher.is_some();
     if let (true, Some(needed)) = (is_detached, prerequisites.services.first()) {
@@ -149,7 +149,7 @@ pub fn run(
     let mut initial_statuses = Vec::new();
     let mut _stop_timeout = None;
     if let Some(group) = find() {
-        _stop_timeout = removal::set_stop_timeout(&group, args.up.stop_timeout);
+        _stop_timeout = removal::set_stop_timeout(&group, args.up.stop_timeout.duration);
         with_running(&group, &mut |desired| {
             let Some(reason) = desired.restart_reason(&group.record)? else {
                 initial_statuses = group.service_statuses()?;
@@ -201,7 +201,7 @@ pub fn run(
             (code, None) => return Ok(code.unwrap_or(exit::LAUNCHER)),
         },
     };
-    _stop_timeout = removal::set_stop_timeout(&group, args.up.stop_timeout);
+    _stop_timeout = removal::set_stop_timeout(&group, args.up.stop_timeout.duration);
     if args.detach {
         return start_detached(
             &group,

@@ -26,13 +26,13 @@ mod sharing;
 mod start_progress;
 pub mod stopped_service;
 pub mod supervision;
+pub mod up_options;
 pub mod user_groups;
 pub mod watch;
 
 use std::ffi::OsString;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
-use std::time::Duration;
 
 use common::cli::output::print_colored;
 use common::service::{CommandScriptOrArgv, RootfsWriteMode, ServiceSpec};
@@ -45,6 +45,7 @@ use sharing::JoinOrStartGroup;
 use supervision::background::{self, BackgroundServicesStartResult, PrerequisiteServices};
 use supervision::control_socket::ServiceGroupControlSocket;
 use supervision::{single, supervise};
+pub use up_options::{ImagePullPolicy, UpOptions};
 use vagga_base::failure::VaggaError;
 use vagga_base::options::VaggaGlobalOptions;
 use vagga_project::config::{ProjectCommandConfig, ServiceGroupConfig, VaggaProject};
@@ -69,43 +70,18 @@ pub struct UserCommandArguments {
     pub up: UpOptions,
 }
 
-/// The options of a `keep-running` group that correspond to those of `docker compose up`.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct UpOptions {
-    /// The services and tags on the command line, without their dependencies.
-    pub named: Vec<String>,
-    pub build: bool,
-    pub force_recreate: bool,
-    pub no_recreate: bool,
-    /// The services whose output is not printed, because of `--attach` or `--no-attach`.
-    pub hidden: Vec<String>,
-    pub no_deps: bool,
-    pub remove_orphans: bool,
-    pub renew_anonymous_volumes: bool,
-    pub abort_on_exit: bool,
-    /// Limits `abort_on_exit` to exits with a failure.
-    pub aborts_only_on_failure: bool,
-    pub exit_code_from: Option<String>,
-    pub watch: bool,
-    pub pull: ImagePullPolicy,
-    pub stop_timeout: Option<Duration>,
-    pub wait_timeout: Option<Duration>,
-}
-
-impl UpOptions {
-    /// As in Compose, `--no-attach` also hides the exit of a service, unless the command line names services.
-    fn is_monitored(&self, service: &String) -> bool {
-        !self.named.is_empty() || !self.hidden.contains(service)
+impl UserCommandArguments {
+    /// Returns the arguments of `up --detach` with the services `named`.
+    pub fn detached(named: Vec<String>) -> UserCommandArguments {
+        UserCommandArguments {
+            detach: true,
+            up: UpOptions {
+                named,
+                ..UpOptions::default()
+            },
+            ..UserCommandArguments::default()
+        }
     }
-}
-
-/// Determines when the image of a service is downloaded from its registry.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum ImagePullPolicy {
-    Always,
-    #[default]
-    Missing,
-    Never,
 }
 
 /// Runs a top-level command (`!Command` or `!Supervise`) and then prints the text of its `epilog` key. The

@@ -8,6 +8,8 @@ use common::application::command_line::{
     RestartOptions, RollbackOptions, RunOptions, SetAsideOptions, StopOrStartOptions, TopOptions,
 };
 use common::cli::{ToArgs, flag, options};
+use common::config::write::flow;
+use serde_json::json;
 use vagga_base::failure::exit;
 use vagga_deploy::deploy_file::{self, ApplicationDeployFile};
 use vagga_deploy::release::{self, DeployOptions};
@@ -252,7 +254,7 @@ pub(super) fn record_compose_files(
     }
     let file = ApplicationDeployFile::load(project, application)?;
     let files = &project.compose.files;
-    let setting = format!("compose: {{files: {files:?}}}");
+    let setting = format!("compose: {}", flow(&json!({ "files": files })));
     let mut text = file.text.clone().unwrap_or_default();
     if !text.is_empty() && !text.ends_with('\n') {
         text.push('\n');
@@ -319,16 +321,9 @@ fn variables(
     globals: &VaggaGlobalOptions,
     options: &DeployOptions,
 ) -> Result<BTreeMap<String, String>, VaggaError> {
-    let earlier = globals
-        .environ
-        .iter()
-        .map(|(name, value)| (&**name, value.as_deref()));
-    let later = options.environ.iter().map(|text| match text.split_once('=') {
-        Some((name, value)) => (name, Some(value)),
-        None => (&**text, None),
-    });
-    let variables = earlier.chain(later).map(|(name, value)| match value {
-        Some(value) if !name.is_empty() => Ok((name.into(), value.into())),
+    let given = globals.environ.iter().chain(&options.environ);
+    let variables = given.map(|(name, value)| match value {
+        Some(value) if !name.is_empty() => Ok((name.clone(), value.clone())),
         _ => Err(DEPLOY.usage_failure(&format!("-E {name}: expected NAME=VALUE"))),
     });
     variables.collect()

@@ -8,9 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use common::application::command_line::{ClusterAccess, file_option};
-use common::application::deploy_arguments::{
-    APPLICATION, DeployArguments, RATE, ROLLOUT_WAIT, SET, SIGN_KEY, VERSION,
-};
+use common::application::deploy_arguments::{APPLICATION, DeployArguments, SET, UploadOptions};
 use common::cli::{option, options};
 use common::daemon::executable;
 use sys::host_program;
@@ -37,12 +35,9 @@ options! {
         key: Option<PathBuf> = file_option(&["--key"]).once(),
         /// Name of the application's sandbox (default: the container name)
         application: Option<String> = APPLICATION,
-        version: Option<String> = VERSION,
         /// Pass a variable to the scheduler, in addition to image, daemons and commit
         variables: Vec<String> = SET,
-        sign_key: Option<PathBuf> = SIGN_KEY,
-        wait: Option<String> = ROLLOUT_WAIT,
-        rate: Option<String> = RATE,
+        upload: UploadOptions,
         container: String = CONTAINER,
         processes: Vec<String> = PROCESSES,
     }
@@ -103,11 +98,8 @@ fn run(project: &VaggaProject, globals: &VaggaGlobalOptions, options: Options) -
             variables.extend(daemons.map(|(name, file)| format!("daemons/{name}/config={file}")));
             let arguments = DeployArguments {
                 application: Some(application.clone()),
-                version: options.version,
+                upload: options.upload,
                 variables,
-                sign_key: options.sign_key,
-                wait: options.wait,
-                rate: options.rate,
                 path: Some(exported.image),
                 ..DeployArguments::default()
             };

@@ -40,7 +40,7 @@ fn run(globals: &VaggaGlobalOptions, args: &[String]) -> Result<u8, VaggaError> 
         return output::out(super::help_sections().trim_start());
     }
     let Some(name) = &options.name else {
-        if globals.has_plain_name {
+        if globals.has_plain_name() {
             return output::out(&help::first_screen());
         }
         return dispatch::overview(&project::load_to_describe(globals)?);

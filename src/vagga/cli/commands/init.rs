@@ -29,7 +29,7 @@ fn run(globals: &VaggaGlobalOptions, options: Options) -> Result<u8, VaggaError>
         importable::detect_source(&dir),
         Some(importable::ImportableProjectFile::Compose(_))
     );
-    if globals.has_plain_name && has_compose_file || !globals.compose_files.is_empty() {
+    if globals.has_plain_name() && has_compose_file || !globals.compose_files.is_empty() {
         return super::import::run(
             globals,
             super::import::Options {

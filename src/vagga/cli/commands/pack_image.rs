@@ -17,14 +17,13 @@ use super::{
     BuiltinCommand, CONTAINER, Handler, ProjectStorage, VaggaError, VaggaGlobalOptions, VaggaProject, names,
 };
 use crate::globals;
-use crate::table::BuildMode;
 
 options! {
     struct Options {
         /// Write the archive to a file instead of stdout
         file: Option<PathBuf> = option(&["-f", "--file"], "FILE").once(),
         compression: Option<Compression>,
-        build_mode: Option<BuildMode>,
+        build_mode: Option<ContainerRebuildPolicy>,
         container: String = CONTAINER,
     }
 }

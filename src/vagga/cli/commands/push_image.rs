@@ -12,11 +12,10 @@ use super::{
     BuiltinCommand, CONTAINER, Handler, ProjectStorage, VaggaError, VaggaGlobalOptions, VaggaProject,
 };
 use crate::globals;
-use crate::table::BuildMode;
 
 options! {
     struct Options {
-        build_mode: Option<BuildMode>,
+        build_mode: Option<ContainerRebuildPolicy>,
         container: String = CONTAINER,
     }
 }

@@ -11,7 +11,7 @@ use vagga_run::setup::service_record::{COMPOSE_GROUP, ServiceRecord};
 use vagga_run::supervision::control::ServiceGroupControlRequest;
 use vagga_run::{UserCommandArguments, dependents, removal, shared_data};
 
-use super::{BuiltinCommand, Handler, VaggaError, VaggaGlobalOptions, VaggaProject, start, stop};
+use super::{BuiltinCommand, Handler, VaggaError, VaggaGlobalOptions, VaggaProject, stop};
 use crate::prerequisites::{self, ProjectCommandInvocation};
 use crate::service_selection::{RunningSelection, is_selected_by_default, select_running};
 use crate::table::{RUNNING, StopTimeout};
@@ -78,8 +78,10 @@ fn run(project: &VaggaProject, globals: &VaggaGlobalOptions, options: Options) -
     if stopped.is_empty() {
         return Ok(0);
     }
-    let options = ["--detach", "--no-recreate", "--no-deps"];
-    start::run_group(project, globals, COMPOSE_GROUP, &options, &stopped)
+    let mut arguments = UserCommandArguments::detached(stopped);
+    arguments.up.no_recreate = true;
+    arguments.up.no_deps = true;
+    crate::run::run_group(project, globals, COMPOSE_GROUP, arguments)
 }
 
 fn restart(

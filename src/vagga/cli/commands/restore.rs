@@ -26,6 +26,9 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "vagga restore --on staging --from shop --unsealed",
     "vagga restore --from shop",
 ])
+.details(
+    "\nWithout --on, --from fills the development volumes, and only --at, --other-volumes and --yes apply.\n",
+)
 .uncommon()
 .overridable();
 

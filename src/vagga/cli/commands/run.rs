@@ -5,6 +5,7 @@ use std::io::IsTerminal;
 use common::application::command_line::{DEPLOYED_SERVICE, RunOptions};
 use common::cli::{options, positional};
 use vagga_base::anonymous_volume::AnonymousVolumeOwner;
+use vagga_base::options::LOCAL_RUN_ONLY;
 use vagga_deploy::plan::run_commands::{entrypoint_command_name, run_command_name};
 use vagga_run::UpOptions;
 use vagga_run::one_off::OneOffCommand;
@@ -12,7 +13,7 @@ use vagga_run::one_off::OneOffCommand;
 use super::exec::{self, ARGS};
 use super::run_options::{self, NEEDS_SERVICE, RunFlags};
 use super::{BuiltinCommand, CONTAINER, Handler, VaggaError, VaggaGlobalOptions, VaggaProject, names};
-use crate::table::{LOCAL_RUN_ONLY, RUNNABLE};
+use crate::table::RUNNABLE;
 use crate::{globals, one_off, run};
 
 options! {
@@ -81,13 +82,13 @@ fn run(project: &VaggaProject, globals: &VaggaGlobalOptions, options: Options) -
         };
         let options = UpOptions {
             build: flags.build,
-            pull: flags.pull.unwrap_or_default(),
+            pull: flags.pull,
             remove_orphans: globals::removes_orphans(project, flags.remove_orphans),
             ..UpOptions::default()
         };
         return one_off::run(project, &globals, name, &command, mounts.external, options);
     }
-    if globals.has_plain_name {
+    if globals.has_plain_name() {
         names::check_container(&project.config, name)?;
     }
     if project.compose.services.contains_key(name) && std::io::stderr().is_terminal() {

@@ -7,6 +7,7 @@ use std::os::fd::AsFd;
 use common::cli::{option, options};
 use sys::namespace::{self, UidGidMapRange, UserNamespaceIdMap};
 use vagga_base::ids;
+use vagga_base::options::ContainerRebuildPolicy;
 use vagga_run::network::dns;
 use vagga_run::network::gateway::NetworkGateway;
 use vagga_run::network::namespaces::JoinableNetworkNamespaces;
@@ -15,14 +16,14 @@ use vagga_run::setup::spawner::NetworkToJoin;
 
 use super::exec::ProgramOptions;
 use super::{BuiltinCommand, CONTAINER, Handler, VaggaError, VaggaGlobalOptions, VaggaProject};
-use crate::table::{BuildMode, RUNNABLE};
+use crate::table::RUNNABLE;
 use crate::{globals, run};
 
 options! {
     struct Options {
         /// Use the network namespace of this process instead of the gateway
         pid: Option<String> = option(&["--pid"], "PID").once(),
-        build_mode: Option<BuildMode>,
+        build_mode: Option<ContainerRebuildPolicy>,
         container: String = CONTAINER.complete(RUNNABLE),
         program: ProgramOptions,
     }

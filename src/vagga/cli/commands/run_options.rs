@@ -9,16 +9,17 @@ use common::container::overrides::{ENV, OverrideOptions, USER, WORK_DIR};
 use common::service::PersistentVolumeOptions;
 use sys::path::normalize;
 use vagga_base::anonymous_volume::AnonymousVolumeOwner;
+use vagga_base::options::{ContainerRebuildPolicy, LOCAL_RUN_ONLY};
 use vagga_project::config::VaggaVolumeConfig;
 use vagga_project::config::volume_usage::is_volume_used;
 use vagga_project::storage::stack::Stack;
 use vagga_run::ImagePullPolicy;
 use vagga_run::one_off::OneOffNetworkOptions;
 use vagga_run::planning::volumes::PROJECT_MOUNT_POINT;
+use vagga_run::up_options::{BUILD, PULL, REMOVE_ORPHANS, pull_policy};
 
 use super::VaggaProject;
 use super::exec::STREAMS;
-use crate::table::{BUILD, BuildMode, LOCAL_RUN_ONLY, PULL, REMOVE_ORPHANS, pull_policy};
 
 /// The tag of the options that do not work with a plain container.
 pub const NEEDS_SERVICE: &str = "needs a service";
@@ -39,7 +40,7 @@ options! {
         build: bool = BUILD.suggest_first(0).tags(FOR_LOCAL_SERVICE),
         /// Use a writable copy of the container, which is discarded on exit
         writable: bool = flag(&["-W", "--writable", "--writeable"]).suggest_first(2).tags(&[LOCAL_RUN_ONLY]),
-        build_mode: Option<BuildMode>,
+        build_mode: Option<ContainerRebuildPolicy>,
         /// Do not keep the exit code for `ps -a`. The command's files are always removed
         remove: bool = flag(&["--rm"]).suggest_first(0),
         /// Accepted for Compose compatibility, without an effect

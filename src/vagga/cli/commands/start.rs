@@ -3,14 +3,16 @@
 use std::time::Duration;
 
 use common::cli::{flag, options};
+use vagga_run::UserCommandArguments;
 use vagga_run::keep_running::{group_config, requested_services};
 use vagga_run::running_groups::RunningServiceGroups;
 use vagga_run::setup::service_record::ServiceRecord;
+use vagga_run::up_options::{SERVICES_TO_START, WAIT_TIMEOUT, wait_timeout};
 
 use super::{BuiltinCommand, Handler, VaggaError, VaggaGlobalOptions, VaggaProject};
-use crate::run::{RequestedProjectCommand, run_commands};
+use crate::run::run_group;
 use crate::service_selection::is_selected_by_default;
-use crate::table::{SERVICES, SERVICES_TO_START, WAIT, WAIT_TIMEOUT, ignored, wait_timeout};
+use crate::table::{SERVICES, WAIT, ignored};
 use crate::{compose_hints, one_off};
 
 options! {
@@ -51,14 +53,9 @@ fn start(
     requested: StartOptions,
 ) -> Result<u8, VaggaError> {
     let mut services = requested.services;
-    let mut options = vec!["--detach", "--no-recreate"];
-    options.extend(requested.wait.then_some(WAIT.long_name()));
-    let seconds = requested.wait_timeout.map(|time| time.as_secs().to_string());
-    if let Some(seconds) = &seconds {
-        options.extend([WAIT_TIMEOUT.long_name(), seconds]);
-    }
+    let is_default_selection = services.is_empty();
     let name = select_group(project, &services)?;
-    if services.is_empty() {
+    if is_default_selection {
         let config = group_config(project, name)?;
         for group in RunningServiceGroups::for_project(project)?
             .iter()
@@ -73,11 +70,15 @@ fn start(
         services.retain(|service| {
             config.children.contains_key(service) && is_selected_by_default(project, name, service)
         });
-        // The list already has every dependency that the user has started.
-        options.push("--no-deps");
     }
     project.log_compose_warnings();
-    run_group(project, globals, name, &options, &services)
+    let mut arguments = UserCommandArguments::detached(services);
+    arguments.wait = requested.wait;
+    arguments.up.wait_timeout = requested.wait_timeout;
+    arguments.up.no_recreate = true;
+    // The default selection already has every dependency that the user has started.
+    arguments.up.no_deps = is_default_selection;
+    run_group(project, globals, name, arguments)
 }
 
 fn watch(
@@ -87,25 +88,10 @@ fn watch(
 ) -> Result<u8, VaggaError> {
     let name = select_group(project, &options.services)?;
     project.log_compose_warnings();
-    run_group(project, globals, name, &["--watch"], &options.services)
-}
-
-pub(super) fn run_group(
-    project: &VaggaProject,
-    globals: &VaggaGlobalOptions,
-    name: &str,
-    options: &[&str],
-    services: &[String],
-) -> Result<u8, VaggaError> {
-    let command = RequestedProjectCommand {
-        name_or_alias: name.into(),
-        args: options
-            .iter()
-            .map(ToString::to_string)
-            .chain(services.iter().cloned())
-            .collect(),
-    };
-    run_commands(project, globals.clone(), vec![command])
+    let mut arguments = UserCommandArguments::default();
+    arguments.up.named = options.services;
+    arguments.up.watch = true;
+    run_group(project, globals, name, arguments)
 }
 
 /// Returns the `keep-running` group that has all `services`. A running group takes precedence.

@@ -12,12 +12,11 @@ use common::cli::{
 use super::builtin::BuiltinCommand;
 use super::commands::application::{WITH_ON, project_applications};
 use super::table::{
-    COMMANDS, CONTAINERS, FILE, GlobalOptions, GroupOptions, KeepRunningOptions, ON, RUNNABLE, RUNNING,
-    SERVICES,
+    COMMANDS, CONTAINERS, GlobalOptions, GroupOptions, KeepRunningOptions, RUNNABLE, RUNNING, SERVICES,
 };
 use super::{commands, help, names, project};
 use crate::docopt::DocoptSpec;
-use vagga_base::options::VaggaGlobalOptions;
+use vagga_base::options::{FILE, ON, VaggaGlobalOptions};
 use vagga_deploy::verwalter;
 use vagga_project::config::{ProjectCommandConfig, ProjectConfig, ServiceGroupConfig};
 

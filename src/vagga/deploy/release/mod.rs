@@ -172,7 +172,7 @@ impl Deployment<'_> {
         let mut builder =
             ReleaseImageBuilder::new(&inputs, self.mode, &draft.processes, &self.deployed, requested)?;
         self.moved_tags.watch(&draft.project.settings, &builder.kept);
-        let is_restricted = self.options.dry_run || self.options.rate.is_some();
+        let is_restricted = self.options.dry_run || self.options.upload.rate.is_some();
         if self.deployed.version.is_none() && !is_restricted && self.preload.is_none() {
             self.preload = preload::start(&draft, &inputs, self.verwalter, self.application)?;
         }

@@ -64,7 +64,7 @@ pub fn deploy(arguments: DeployArguments, given: &GivenOptions) -> CommandResult
         deployment.release = file;
     }
     let parent = deployment.release.copy_of.as_ref();
-    if arguments.keeps_data && parent.is_none() {
+    if arguments.steps.keeps_data && parent.is_none() {
         return Err(CommandFailure::usage(
             "--keep-data applies only to a copy; other applications always keep their data",
         ));
@@ -84,7 +84,7 @@ pub fn deploy(arguments: DeployArguments, given: &GivenOptions) -> CommandResult
         known_hosts: access.known_hosts,
         key_file: deployment.key.clone(),
     };
-    rehearsal::deploy(target, parent, &deployment, arguments.keeps_data)
+    rehearsal::deploy(target, parent, &deployment, arguments.steps.keeps_data)
 }
 
 /// Checks that the options fit what is deployed: an image, a release or the configuration.
@@ -141,13 +141,13 @@ fn parse_deployment(arguments: &DeployArguments, given: &GivenOptions) -> Result
         ))?;
     }
     let release = Release {
-        skips_jobs: arguments.skips_jobs,
-        skips_backup: arguments.skips_backup,
-        downgrades_data_stores: arguments.downgrades_data_stores,
+        skips_jobs: arguments.steps.skips_jobs,
+        skips_backup: arguments.steps.skips_backup,
+        downgrades_data_stores: arguments.steps.downgrades_data_stores,
         ..Release::default()
     };
     variables.extend(release.encode());
-    let rate = arguments.rate.as_ref().map(|text| {
+    let rate = arguments.upload.rate.as_ref().map(|text| {
         let rate = number::parse(text)
             .ok()
             .filter(|rate| *rate >= MIN_RATE_BYTES_PER_SEC);
@@ -166,9 +166,9 @@ fn parse_deployment(arguments: &DeployArguments, given: &GivenOptions) -> Result
         added_keys: arguments.added_keys.iter().cloned().collect(),
         application: application.into(),
         key: arguments.access.key.clone().ok_or("--key FILE is required")?,
-        sign_key: arguments.sign_key.clone(),
-        version: arguments.version.clone(),
-        wait: rollout_timeout(arguments.wait.as_deref())?,
+        sign_key: arguments.upload.sign_key.clone(),
+        version: arguments.upload.version.clone(),
+        wait: rollout_timeout(arguments.upload.wait.as_deref())?,
         rate: rate.transpose()?,
         is_json: arguments.json,
         is_verbose: arguments.verbose,
