@@ -15,3 +15,4 @@ pub mod replicas;
 pub mod seal;
 pub mod secret_file_id;
 pub mod time_zone;
+pub mod variable;

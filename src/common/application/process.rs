@@ -6,6 +6,7 @@ use std::path::Path;
 use serde_derive::{Deserialize, Serialize};
 
 use super::pulled_images::PulledImages;
+use super::variable::ReleaseVariable;
 use super::{job_schedule, replicas};
 use crate::dns::hosts::{MAX_NAME_BYTES, is_hostname};
 use crate::lithos_config::checkout::ConflictsByVolume;
@@ -14,16 +15,15 @@ use crate::lithos_config::set_aside::FileProtection;
 
 /// The name of the release variable that holds [`ReleaseProcesses`].
 pub const PROCESSES_VARIABLE: &str = "processes";
-/// The name of the release variable that marks the format of the processes. Only `migrate` modules interpret it.
-pub const RULES_VARIABLE: &str = "rules";
-/// The name of the release variable for `rollback-on-errors`. It is `true` for `always`, and absent by default.
-pub const ROLLBACK_ON_ERRORS_VARIABLE: &str = "rollback_on_errors";
+/// Marks the format of the processes. Only `migrate` modules interpret it.
+pub const RULES_VARIABLE: ReleaseVariable<String> = ReleaseVariable::new("rules");
+/// The setting `rollback-on-errors`. It is `true` for `always`, and absent by default.
+pub const ROLLBACK_ON_ERRORS_VARIABLE: ReleaseVariable<bool> = ReleaseVariable::new("rollback_on_errors");
 /// The argument of `--accept` that stands for `rollback-on-errors: false` in one deployment.
 pub const BROKEN_HOME_PAGE_ENTRY: &str = "broken-home-page";
-/// The name of the release variable that holds [`MountKinds`].
-pub const MOUNT_KINDS_VARIABLE: &str = "mount_kinds";
-/// The release variable that states which project files the builds had.
-pub const BUILD_CONTEXT_VARIABLE: &str = "build_context";
+pub const MOUNT_KINDS_VARIABLE: ReleaseVariable<MountKinds> = ReleaseVariable::new("mount_kinds");
+/// States which project files the builds had.
+pub const BUILD_CONTEXT_VARIABLE: ReleaseVariable<String> = ReleaseVariable::new("build_context");
 /// A process name becomes a host name, which is limited to 63 bytes, and gets an instance number there.
 const MAX_PROCESS_NAME_BYTES: usize = 48;
 const SCHEDULED_RUN_SUFFIX: &str = "-scheduled";

@@ -7,7 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_derive::{Deserialize, Serialize};
 
-pub const PULLED_IMAGES_VARIABLE: &str = "pulled_images";
+use super::variable::ReleaseVariable;
+
+pub const PULLED_IMAGES_VARIABLE: ReleaseVariable<PulledImages> = ReleaseVariable::new("pulled_images");
 pub const SECONDS_PER_DAY: u64 = 24 * 60 * 60;
 
 /// The images by [`record_key`].

@@ -36,6 +36,7 @@ pub struct CpuMemoryIoReport {
     pub process: Value,
     /// CPU usage of each thread of the process.
     pub threads: Value,
+    time: UnixTime,
 }
 
 /// The values of the resource counters at one point in time.
@@ -78,7 +79,7 @@ impl CpuMemoryIoMonitor {
     pub fn report(&self, time: UnixTime) -> Rc<CpuMemoryIoReport> {
         let mut last = self.last.borrow_mut();
         if let Some((_, report)) = &*last {
-            let before = UnixTime::from_millis(report.process["timestamp"].as_u64().unwrap_or_default());
+            let before = report.time;
             if time.max(before).duration_since(time.min(before)) < MIN_SAMPLE_INTERVAL {
                 return report.clone();
             }
@@ -206,6 +207,7 @@ fn build_report(
     CpuMemoryIoReport {
         process,
         threads: json!({ "main": main }),
+        time,
     }
 }
 

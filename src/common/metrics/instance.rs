@@ -12,6 +12,7 @@
 //! Some processes exit successfully after each batch of work and are restarted by design. Such a process
 //! stays `ready` between its runs. Its exits do not count as restarts and do not change the timestamp.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
@@ -102,28 +103,48 @@ pub struct InstanceStateMetric {
 pub struct PublishedInstance {
     /// `SANDBOX/PROCESS.N`.
     pub name: String,
+    pub release: Option<String>,
     /// The time of the last start or exit. It is zero while lithos writes the metric.
     pub since: UnixTime,
     /// `None` if the metric was read while lithos wrote it.
     pub state: Option<InstanceStateMetric>,
 }
 
+/// The labels of the metrics of `lithos_tree` that other programs read.
+#[derive(Deserialize)]
+struct SupervisorLabels {
+    state: Option<String>,
+    release: Option<String>,
+    group: Option<String>,
+    metric: Option<String>,
+}
+
 /// Returns the instances among the `metrics` of a supervisor.
 pub fn published(metrics: &[(String, MetricValue)]) -> impl Iterator<Item = PublishedInstance> {
-    #[derive(Deserialize)]
-    struct StateLabels {
-        state: String,
-    }
     metrics.iter().filter_map(|(labels, value)| {
         let MetricValue::State(since, text) = value else {
             return None;
         };
+        let labels: SupervisorLabels = serde_json::from_str(labels).ok()?;
         Some(PublishedInstance {
-            name: serde_json::from_str::<StateLabels>(labels).ok()?.state,
+            name: labels.state?,
+            release: labels.release,
             since: UnixTime::from_millis(*since),
             state: parse(text),
         })
     })
+}
+
+/// Returns the number of OOM kills in each group that has any. A group is named `processes.SANDBOX.PROCESS`.
+pub fn oom_kills(metrics: &[(String, MetricValue)]) -> BTreeMap<String, u64> {
+    let counters = metrics.iter().filter_map(|(labels, value)| {
+        let MetricValue::Counter(count @ 1..) = *value else {
+            return None;
+        };
+        let labels: SupervisorLabels = serde_json::from_str(labels).ok()?;
+        (labels.metric? == "ooms").then_some((labels.group?, count))
+    });
+    counters.collect()
 }
 
 impl InstanceStateMetric {

@@ -3,7 +3,7 @@
 //! Versions up to 0.16 had three sets of deployment rules, named 0.11, 0.12 and 0.14. The planner has only the last
 //! one. An application with an earlier release moves to it with one confirmed plan.
 
-use common::application::process::{BUILD_CONTEXT_VARIABLE, DeployedApplication};
+use common::application::process::DeployedApplication;
 use common::secrets::SecretFingerprints;
 use vagga_base::failure::{VaggaError, exit};
 
@@ -14,8 +14,8 @@ use crate::plan::process::PlannedReleaseProcess;
 use crate::plan::values::production_values::ValuesByName;
 use crate::plan::values::{env_files, env_text};
 
-/// A release without this variable and value is older than 0.17.
-pub(crate) const FORMAT_VARIABLE: (&str, &str) = (BUILD_CONTEXT_VARIABLE, "tracked");
+/// The value of `BUILD_CONTEXT_VARIABLE`. A release without it is older than 0.17.
+pub(crate) const BUILD_CONTEXT: &str = "tracked";
 /// The value of `--accept` that confirms the move from the rules of 0.11 or 0.12.
 const OLDER_DEFAULTS_ENTRY: &str = "older-defaults";
 

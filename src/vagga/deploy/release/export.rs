@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use common::application::command_data::ReleaseFile;
 use common::application::deploy_arguments::DeployArguments;
 use common::application::process::{
-    self, MOUNT_KINDS_VARIABLE, PROCESSES_VARIABLE, ROLLBACK_ON_ERRORS_VARIABLE, ReleaseProcess,
-    ReleaseProcesses,
+    self, BUILD_CONTEXT_VARIABLE, MOUNT_KINDS_VARIABLE, PROCESSES_VARIABLE, ROLLBACK_ON_ERRORS_VARIABLE,
+    ReleaseProcess, ReleaseProcesses,
 };
 use common::application::pulled_images::{CheckoutFindings, PULLED_IMAGES_VARIABLE, PulledImages};
 use common::image::digest;
@@ -28,7 +28,7 @@ use crate::deploy_file::{ApplicationDeployFile, RollbackOnErrors};
 use crate::facts::git::release_origin;
 use crate::lithos::export_cache::CachedImageExport;
 use crate::lithos::merge_notes;
-use crate::migrate::FORMAT_VARIABLE;
+use crate::migrate::BUILD_CONTEXT;
 use crate::plan::ReleasePlan;
 use crate::plan::process::PlannedReleaseProcess;
 use crate::verwalter::VerwalterInvocation;
@@ -229,9 +229,9 @@ impl ApplicationReleaseExport<'_> {
         process::validate(&released).map_err(VaggaError::new)?;
         let mut variables = release_origin(project).encode();
         variables.insert(PROCESSES_VARIABLE.into(), json!(released));
-        variables.insert(FORMAT_VARIABLE.0.into(), FORMAT_VARIABLE.1.into());
+        BUILD_CONTEXT_VARIABLE.set(&mut variables, &BUILD_CONTEXT.into());
         if !mount_kinds.is_empty() {
-            variables.insert(MOUNT_KINDS_VARIABLE.into(), json!(mount_kinds));
+            MOUNT_KINDS_VARIABLE.set(&mut variables, mount_kinds);
         }
         // Nodes accept only a boolean, so the default is the absence of the variable.
         let policy = match self.sources.file.ignores(process::BROKEN_HOME_PAGE_ENTRY) {
@@ -239,13 +239,10 @@ impl ApplicationReleaseExport<'_> {
             false => self.sources.file.config.rollback_on_errors,
         };
         if policy != RollbackOnErrors::True {
-            variables.insert(
-                ROLLBACK_ON_ERRORS_VARIABLE.into(),
-                (policy == RollbackOnErrors::Always).into(),
-            );
+            ROLLBACK_ON_ERRORS_VARIABLE.set(&mut variables, &(policy == RollbackOnErrors::Always));
         }
         if !self.sources.pulled_images.is_empty() {
-            variables.insert(PULLED_IMAGES_VARIABLE.into(), json!(self.sources.pulled_images));
+            PULLED_IMAGES_VARIABLE.set(&mut variables, &self.sources.pulled_images);
         }
         let file = self.sources.file;
         let release = ReleaseFile {

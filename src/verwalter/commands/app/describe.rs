@@ -39,8 +39,7 @@ pub fn fetch(target: &ApplicationTarget, includes_files: bool) -> Result<Applica
         deployed.pulled_images = history.running_images();
         let releases = history.releases.iter().rev();
         let running = releases.clone().find(|release| release.version == *version);
-        let context = running.and_then(|release| release.variables.get(BUILD_CONTEXT_VARIABLE)?.as_str());
-        deployed.build_context = context.map(String::from);
+        deployed.build_context = running.and_then(|release| BUILD_CONTEXT_VARIABLE.get(&release.variables));
         // A restart or a rollback has no `author`, so the oldest release of the commit provides the values.
         let same_commit =
             Vec::from_iter(releases.filter(|release| release.origin().commit == deployed.commit));

@@ -364,7 +364,7 @@ impl ScannedReleaseFiles {
         }
         // A node does not know a new application before the leader has scheduled it.
         if has_processes {
-            let marker = manifest.variables.entry(RULES_VARIABLE);
+            let marker = manifest.variables.entry(RULES_VARIABLE.name);
             marker.or_insert(version::RELEASE_MARKER.into());
         }
         // If the image and the variables equal those of the newest release, reuse that release's version

@@ -158,10 +158,7 @@ impl ReleasePlan {
         let new = processes(manifest);
         let request = manifest.release();
         let describe = |processes, manifest: &ReleaseManifest| {
-            let checks_pages = manifest
-                .variables
-                .get(ROLLBACK_ON_ERRORS_VARIABLE)
-                .is_none_or(|value| value != false);
+            let checks_pages = ROLLBACK_ON_ERRORS_VARIABLE.get(&manifest.variables) != Some(false);
             plan_services::describe(processes, &history.domains, checks_pages)
         };
         let mut plan = ReleasePlan {

@@ -9,10 +9,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use common::application::data_store::{is_data_store, is_image_change};
-use common::application::process::{PROCESSES_VARIABLE, ReleaseProcesses};
+use common::application::process::{PROCESSES_VARIABLE, ReleaseProcess, ReleaseProcesses};
 use common::application::pulled_images::{PULLED_IMAGES_VARIABLE, PulledImage, PulledImages};
-use serde::de::DeserializeOwned;
-use serde_json::json;
+use common::application::variable::ReleaseVariable;
+use serde::Deserialize as _;
 use sys::calendar::UtcDateTime;
 
 use super::manifest::ReleaseManifest;
@@ -21,32 +21,27 @@ use super::release_rules::decode_processes;
 use crate::application::status::ApplicationReleaseOutcome;
 
 /// Lists the earlier content digests of each data store, oldest first, because nodes keep only 20 manifests.
-pub const EARLIER_IMAGES_VARIABLE: &str = "earlier_images";
+pub const EARLIER_IMAGES_VARIABLE: ReleaseVariable<EarlierImages> = ReleaseVariable::new("earlier_images");
 const MAX_EARLIER_IMAGES: usize = 50;
 const CONTENT_DIGITS: usize = 16;
 
 type EarlierImages = BTreeMap<String, Vec<String>>;
 
-/// A variable that cannot be read counts as missing, because `--set` can give it any value.
-fn variable<T: DeserializeOwned + Default>(release: &ReleaseManifest, name: &str) -> T {
-    let value = release.variables.get(name);
-    value
-        .and_then(|value| T::deserialize(value).ok())
-        .unwrap_or_default()
+pub fn recorded_images(release: &ReleaseManifest) -> PulledImages {
+    PULLED_IMAGES_VARIABLE.get(&release.variables).unwrap_or_default()
 }
 
-pub fn recorded_images(release: &ReleaseManifest) -> PulledImages {
-    variable(release, PULLED_IMAGES_VARIABLE)
+fn earlier_images(release: &ReleaseManifest) -> EarlierImages {
+    EARLIER_IMAGES_VARIABLE
+        .get(&release.variables)
+        .unwrap_or_default()
 }
 
 /// Returns the abbreviated content digest of the base image of `service`. It may have none.
 fn content<'a>(release: &'a ReleaseManifest, service: &str) -> Option<&'a str> {
-    let name = release
-        .variables
-        .get(PROCESSES_VARIABLE)?
-        .get(service)?
-        .get("base_image")?;
-    let image = release.images.iter().find(|image| *name == image.name)?;
+    let process = release.variables.get(PROCESSES_VARIABLE)?.get(service)?;
+    let name = ReleaseProcess::deserialize(process).ok()?.base_image?;
+    let image = release.images.iter().find(|image| name == image.name)?;
     image.signature.as_ref()?.split(':').nth(1)?.get(..CONTENT_DIGITS)
 }
 
@@ -75,17 +70,13 @@ fn adopt_records(records: &mut PulledImages, service: &str, source: PulledImages
 pub fn keep_records(manifest: &mut ReleaseManifest, service: &str, newer: &ReleaseManifest) {
     let mut records = recorded_images(manifest);
     adopt_records(&mut records, service, recorded_images(newer));
-    let mut earlier: EarlierImages = variable(manifest, EARLIER_IMAGES_VARIABLE);
-    earlier.extend(variable::<EarlierImages>(newer, EARLIER_IMAGES_VARIABLE).remove_entry(service));
+    let mut earlier = earlier_images(manifest);
+    earlier.extend(earlier_images(newer).remove_entry(service));
     if !records.is_empty() {
-        manifest
-            .variables
-            .insert(PULLED_IMAGES_VARIABLE.into(), json!(records));
+        PULLED_IMAGES_VARIABLE.set(&mut manifest.variables, &records);
     }
     if !earlier.is_empty() {
-        manifest
-            .variables
-            .insert(EARLIER_IMAGES_VARIABLE.into(), json!(earlier));
+        EARLIER_IMAGES_VARIABLE.set(&mut manifest.variables, &earlier);
     }
 }
 
@@ -224,7 +215,7 @@ impl ApplicationReleaseHistory {
             let has_failed = matches!(outcome, Some(Cancelled | JobFailed | RolledBack))
                 && self.status.kept_services.get(service) != Some(&release.version);
             let own = content(release, service).filter(|_| !has_failed);
-            let earlier = variable::<EarlierImages>(release, EARLIER_IMAGES_VARIABLE).remove(service);
+            let earlier = earlier_images(release).remove(service);
             for digest in earlier.into_iter().flatten().chain(own.map(String::from)) {
                 if !order.contains(&digest) {
                     order.push(digest);
@@ -260,9 +251,7 @@ impl ApplicationReleaseHistory {
             }
         }
         if !earlier.is_empty() {
-            release
-                .variables
-                .insert(EARLIER_IMAGES_VARIABLE.into(), json!(earlier));
+            EARLIER_IMAGES_VARIABLE.set(&mut release.variables, &earlier);
         }
     }
 

@@ -2,8 +2,7 @@
 
 use common::application::origin::{AUTHOR_VARIABLE, DIRTY_VARIABLE};
 use common::application::process::{
-    self, MOUNT_KINDS_VARIABLE, MountKinds, PROCESSES_VARIABLE, ROLLBACK_ON_ERRORS_VARIABLE,
-    ReleaseProcessKind, ReleaseProcesses,
+    self, PROCESSES_VARIABLE, ROLLBACK_ON_ERRORS_VARIABLE, ReleaseProcessKind, ReleaseProcesses,
 };
 use serde::Deserialize as _;
 use serde_derive::{Deserialize, Serialize};
@@ -25,7 +24,7 @@ const MAX_AUTHOR_BYTES: usize = 256;
 pub const TYPED_VARIABLES: [&str; 15] = [
     AWAITS_DATA_MARKER,
     REPLACED_SECRETS_VARIABLE,
-    ROLLBACK_ON_ERRORS_VARIABLE,
+    ROLLBACK_ON_ERRORS_VARIABLE.name,
     SKIP_JOBS_MARKER,
     SKIP_BACKUP_MARKER,
     DOWNGRADE_MARKER,
@@ -65,7 +64,11 @@ pub fn decode_processes(manifest: &ReleaseManifest) -> Result<Option<ReleaseProc
     for (name, value) in variables {
         let text = value.as_str();
         let expected = match &**name {
-            DIRTY_VARIABLE | ROLLBACK_ON_ERRORS_VARIABLE if !value.is_boolean() => "true or false",
+            _ if [DIRTY_VARIABLE, ROLLBACK_ON_ERRORS_VARIABLE.name].contains(&&**name)
+                && !value.is_boolean() =>
+            {
+                "true or false"
+            }
             SKIP_JOBS_MARKER | SKIP_BACKUP_MARKER | DOWNGRADE_MARKER | CANCEL_MARKER | AWAITS_DATA_MARKER
                 if *value != true =>
             {
@@ -182,13 +185,6 @@ pub fn check_sandbox(
         ));
     }
     Ok(())
-}
-
-pub fn mount_kinds(manifest: &ReleaseManifest) -> MountKinds {
-    let kinds = manifest.variables.get(MOUNT_KINDS_VARIABLE);
-    kinds
-        .and_then(|kinds| MountKinds::deserialize(kinds).ok())
-        .unwrap_or_default()
 }
 
 /// Refuses a rollback or restart that would undo a release which its sender has not seen. `known` lists the

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use common::config::document::{normalize_relative, read_limited};
 use rustc_serialize::hex::ToHex;
 use sha1::{Digest, Sha1};
+use verwalter_model::schedule::roles;
 
 use super::RoleTemplateVariables;
 use crate::template_engines::directory;
@@ -65,10 +66,7 @@ impl TemplateDigestCache {
 
     /// Returns the digest of the templates and template `variables` of one role (application).
     pub fn fingerprint(&mut self, variables: &RoleTemplateVariables) -> RoleRenderFingerprint {
-        let template = variables
-            .get("template")
-            .and_then(|t| t.as_str())
-            .unwrap_or_default();
+        let template = roles::template(variables).unwrap_or_default();
         let root = &self.root;
         let tree = self
             .digests

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 use verwalter_model::application::variables::APPLICATION_TEMPLATE;
+use verwalter_model::schedule::roles;
 
 use super::RoleTemplateVariables;
 use super::records::AppliedRoleStore;
@@ -87,10 +88,7 @@ fn collect_strings<'a>(value: &'a Value, strings: &mut BTreeSet<&'a str>) {
 
 /// The previous processes of an application must not run with data that has since been replaced or moved.
 fn follow_data(previous: &mut RoleTemplateVariables, scheduled: &RoleTemplateVariables) {
-    let is_application = scheduled
-        .get("template")
-        .is_some_and(|name| name == APPLICATION_TEMPLATE);
-    if !is_application {
+    if roles::template(scheduled) != Some(APPLICATION_TEMPLATE) {
         return;
     }
     let data = scheduled.get("data").cloned().unwrap_or_default();

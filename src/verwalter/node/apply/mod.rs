@@ -76,6 +76,7 @@ use sys::calendar::UtcDateTime;
 use sys::poller::{EpollInterest, EpollPoller};
 use sys::time::MonotonicTime;
 use verwalter_model::api::{RoleRenderPhase, RoleStatus};
+use verwalter_model::schedule::roles;
 use verwalter_model::schedule::roles::roles_for_node;
 use verwalter_model::schedule::{ClusterSchedule, canonical};
 
@@ -249,10 +250,7 @@ impl ScheduleApplier {
             .images
             .renderable_roles(&order.scheduled_roles, &self.records);
         let hash = &order.schedule.stamp().hash;
-        let templates = order
-            .renderable_roles
-            .values()
-            .filter_map(|role| role.get("template")?.as_str());
+        let templates = order.renderable_roles.values().filter_map(roles::template);
         self.watch
             .set_directories(&self.settings.config_dir.join("templates"), &templates.collect());
         let mut templates = TemplateDigestCache::new(&self.settings.config_dir);
@@ -406,8 +404,7 @@ impl ScheduleApplier {
         let (deployment, hash) = (deployment_id(), &order.schedule.stamp().hash);
         self.journal.deployment_started(&deployment, hash);
         if std::mem::take(&mut self.has_unlogged_schedule) {
-            let changes = order.schedule.data().get("changes").and_then(Value::as_array);
-            let changes: Vec<&str> = changes.into_iter().flatten().filter_map(Value::as_str).collect();
+            let changes = Vec::from_iter(roles::changes(order.schedule.data()));
             self.journal
                 .new_schedule(&deployment, hash, order.scheduler_output.as_deref(), &changes);
         }

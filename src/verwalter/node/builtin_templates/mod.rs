@@ -12,6 +12,7 @@ mod tests;
 use std::path::{Path, PathBuf};
 
 use serde_json::{Map, Value};
+use verwalter_model::schedule::roles;
 
 pub use self::mesh::is_intact as is_mesh_intact;
 pub use self::network::restore as restore_network;
@@ -31,7 +32,7 @@ pub enum BuiltinTemplate {
 impl BuiltinTemplate {
     /// Returns the built-in template that a role's `variables` select, if any.
     pub fn selected_by(variables: &Map<String, Value>) -> Option<BuiltinTemplate> {
-        match variables.get("template")?.as_str()? {
+        match roles::template(variables)? {
             APPLICATION_TEMPLATE => Some(BuiltinTemplate::Application),
             NETWORK_TEMPLATE => Some(BuiltinTemplate::Network),
             _ => None,

@@ -16,7 +16,7 @@ use verwalter_model::application::data::{DataRelease, DataRequest, DataStatus, O
 use verwalter_model::application::status::ApplicationStatus;
 use verwalter_model::distribution::accept::DiskSpaceReserve;
 use verwalter_model::remote::{DEFAULT_DEPLOY_PORT, LOCAL_DAEMON, decode, explain_error};
-use verwalter_model::schedule::{ClusterSchedule, rollout};
+use verwalter_model::schedule::rollout::RoleRolloutProgress;
 use verwalter_model::ssh::progress::ProgressEvent;
 
 use crate::host::data_directory::DataDirectory;
@@ -80,12 +80,13 @@ impl DataSession {
 
     /// Returns the last release that has reached all nodes.
     pub fn running_version(&self) -> Result<Option<String>, String> {
-        let schedule = disk::load(&self.storage)?;
-        let version_in = |schedule: &ClusterSchedule| {
-            let version = schedule.data().get(rollout::KEY)?[&self.directory.application]["from"].as_str()?;
-            Some(version.to_owned()).filter(|version| !version.is_empty())
+        let Some(schedule) = disk::load(&self.storage)? else {
+            return Ok(None);
         };
-        Ok(schedule.as_ref().and_then(version_in))
+        let rollout = RoleRolloutProgress::for_role(schedule.data(), &self.directory.application)?;
+        Ok(rollout
+            .map(|rollout| rollout.from)
+            .filter(|version| !version.is_empty()))
     }
 
     /// Makes this node store the parent's `release` for a copy. Returns the version names that it has there, once the

@@ -143,9 +143,12 @@ impl LithosInstanceStatusReader {
     }
 
     fn update_from_metrics(&mut self, metrics: Vec<(String, MetricValue)>, now: ClockReading) {
-        self.oom_kills = metrics.iter().filter_map(oom_counter).collect();
+        self.oom_kills = instance::oom_kills(&metrics);
         let mut previous_states = std::mem::take(&mut self.observations);
-        for PublishedInstance { name, since, state } in instance::published(&metrics) {
+        for PublishedInstance {
+            name, since, state, ..
+        } in instance::published(&metrics)
+        {
             if split_instance_name(&name).is_none() {
                 continue;
             }
@@ -207,18 +210,6 @@ impl LithosInstanceStatusReader {
         }
         services
     }
-}
-
-/// Returns the group and the value of an `ooms` counter above zero.
-fn oom_counter((labels, value): &(String, MetricValue)) -> Option<(String, u64)> {
-    let MetricValue::Counter(count @ 1..) = *value else {
-        return None;
-    };
-    let mut labels: BTreeMap<String, String> = serde_json::from_str(labels).ok()?;
-    if labels.get("metric")? != "ooms" {
-        return None;
-    }
-    Some((labels.remove("group")?, count))
 }
 
 fn split_instance_name(name: &str) -> Option<(&str, &str, u32)> {

@@ -45,11 +45,8 @@ impl SecretsRule<'_> {
         let fingerprints = SecretFingerprints::derive(&keys, &application);
         let read = |release: &ReleaseManifest| -> Result<ReleaseProcesses, String> {
             let mut processes = decode_processes(release)?.unwrap_or_default();
-            let rules = release
-                .variables
-                .get(RULES_VARIABLE)
-                .and_then(|rules| rules.as_str());
-            if !rules.is_some_and(protects_replaced_secrets) {
+            let rules = RULES_VARIABLE.get(&release.variables);
+            if !rules.is_some_and(|rules| protects_replaced_secrets(&rules)) {
                 migrate::add_built_secrets(&mut processes, &self.image_dir, &fingerprints);
             }
             Ok(processes)

@@ -8,6 +8,7 @@ use std::time::Duration;
 use common::config::document::normalize_relative;
 use serde_json::{Map, Value, json};
 use verwalter_model::application::variables::{NETWORK_ROLE, NETWORK_TEMPLATE};
+use verwalter_model::schedule::roles;
 
 use super::flags::RenderOptions;
 use super::{RoleRenderError, VERSION, exit, render_error};
@@ -171,7 +172,7 @@ fn find_template_dir(
     variables: &Map<String, Value>,
     is_removal: bool,
 ) -> Result<PathBuf, RoleRenderError> {
-    let template = variables.get("template").and_then(Value::as_str);
+    let template = roles::template(variables);
     match template.and_then(|template| normalize_relative(Path::new(template))) {
         Some(relative_dir) => {
             // Removing a role (application) from a node requires its templates, but the new configuration may

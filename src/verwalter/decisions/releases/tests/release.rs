@@ -45,7 +45,7 @@ impl TestRelease {
     }
 
     pub fn with_current_rules(self) -> TestRelease {
-        self.marked(json!({ RULES_VARIABLE: RELEASE_MARKER }))
+        self.marked(json!({ RULES_VARIABLE.name: RELEASE_MARKER }))
     }
 
     /// Sets `rollback-on-errors: always`.

@@ -19,7 +19,7 @@ fn release(version: &str, image: u8, source: Option<(&str, Option<u64>)>) -> Rel
         });
         manifest
             .variables
-            .insert(PULLED_IMAGES_VARIABLE.into(), json!({reference: record}));
+            .insert(PULLED_IMAGES_VARIABLE.name.into(), json!({reference: record}));
     }
     let signature = Some(format!("lithos-image-v1:{id}:x"));
     manifest

@@ -8,7 +8,8 @@ use std::collections::BTreeMap;
 
 use cluster::ClockReading;
 use cluster::status_errors::APPLICATION_SUBJECT_PREFIX;
-use common::application::process::PROCESSES_VARIABLE;
+use common::application::process::{PROCESSES_VARIABLE, ReleaseProcesses};
+use serde::Deserialize as _;
 use serde_json::{Map, Value, json};
 use verwalter_model::application::health::ApplicationState;
 use verwalter_model::application::status::{ApplicationStatus, has_application_state};
@@ -177,34 +178,28 @@ fn describe_processes<'a>(
     reports: &InstancesByNode,
 ) -> Map<String, Value> {
     let releases = daemon.distribution.versions().get(application);
-    let releases = Vec::from_iter(versions.filter_map(|version| Some(releases?.get(version)?.to_value())));
-    let processes = releases.iter().filter_map(|variables| {
-        Some(
-            variables[PROCESSES_VARIABLE]
-                .as_object()?
-                .iter()
-                .map(move |process| (process, variables)),
-        )
-    });
-    let described = processes.flatten().map(|((name, process), variables)| {
+    let mut described = Map::new();
+    for variables in versions.filter_map(|version| Some(releases?.get(version)?.to_value())) {
         let release = variables.as_object().map(Release::decode).unwrap_or_default();
-        let is_stopped = release.stopped_services.contains(name);
-        let instances = reports
-            .values()
-            .filter_map(|report| report.get(application)?.get(name))
-            .flatten();
-        let description = json!({
-            "kind": process["kind"].as_str().unwrap_or("service"),
-            "instances": process["instances"].as_u64().filter(|_| !is_stopped).unwrap_or(0),
-            "has_volume": process["has_volume"] == true,
-            "is_web": process["is_web"] == true,
-            "schedule": process["schedule"],
-            "ready": instances.clone().filter(|instance| instance.is_ready()).count(),
-            "failing": instances.filter(|instance| instance.is_failing()).count(),
-        });
-        (name.clone(), description)
-    });
-    described.collect()
+        let processes = ReleaseProcesses::deserialize(&variables[PROCESSES_VARIABLE]).unwrap_or_default();
+        for (name, process) in processes {
+            let instances = reports
+                .values()
+                .filter_map(|report| report.get(application)?.get(&name))
+                .flatten();
+            let description = json!({
+                "kind": process.kind,
+                "instances": if release.stopped_services.contains(&name) { 0 } else { process.instances },
+                "has_volume": process.has_volume,
+                "is_web": process.is_web,
+                "schedule": process.schedule,
+                "ready": instances.clone().filter(|instance| instance.is_ready()).count(),
+                "failing": instances.filter(|instance| instance.is_failing()).count(),
+            });
+            described.insert(name, description);
+        }
+    }
+    described
 }
 
 /// Describes each node that has the application's role. `instances` is null if the node has not reported.

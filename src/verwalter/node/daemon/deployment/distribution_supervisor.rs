@@ -30,6 +30,7 @@ use verwalter_model::distribution::ipc::{
 use verwalter_model::distribution::{DISTRIBUTION_PORT_OFFSET, image_dir};
 use verwalter_model::instances::state::{ReportedInstanceExitCause, ReportedInstancePhase};
 use verwalter_model::instances::{InstancesByRole, ServiceInstanceStatus, instance_problems, pending_checks};
+use verwalter_model::schedule::roles;
 use verwalter_model::schedule::rollout::RoleRolloutProgress;
 
 use super::activation::{ConfigActivationTracker, RoleFailureTimes};
@@ -415,11 +416,9 @@ fn collect_inputs(
     let local_roles = statuses.iter().map(|status| status.role.clone()).collect();
     for status in statuses {
         if let Some(role) = roles.get_mut(&status.role) {
-            let application = applied.get(&status.role).filter(|variables| {
-                variables
-                    .get("template")
-                    .is_some_and(|template| template == APPLICATION_TEMPLATE)
-            });
+            let application = applied
+                .get(&status.role)
+                .filter(|variables| roles::template(variables) == Some(APPLICATION_TEMPLATE));
             role.state = role_state(
                 &status.role,
                 application,
@@ -521,10 +520,8 @@ fn role_state(
         .into_iter()
         .flat_map(BTreeMap::values)
         .flatten();
-    let scheduled = application.and_then(|variables| variables.get("daemons")?.as_object());
-    let mut scheduled = scheduled.into_iter().flat_map(Map::values);
-    let lacks_instances = role_instances.clone().next().is_none()
-        && scheduled.any(|service| service["instances"].as_u64() > Some(0));
+    let lacks_instances =
+        role_instances.clone().next().is_none() && application.is_some_and(roles::has_instances);
     match (rendering, problem, error) {
         (RoleRenderPhase::Applied, Some(problem), _) | (_, Some(problem), Some(_)) => {
             let mut reason = format!("{role}/{} {}", problem.daemon, problem.text);

@@ -13,6 +13,7 @@ use verwalter_model::application::status::recent_changes;
 use verwalter_model::events::{ClusterEvent, ClusterEventLog};
 use verwalter_model::instances::{ClusterProblem, ClusterProblemKind};
 use verwalter_model::schedule::ClusterSchedule;
+use verwalter_model::schedule::roles;
 
 use super::instances::InstanceHealthTracker;
 use crate::daemon::membership::network::{ClusterProtocolDriver, ELECTION_GRACE_PERIOD};
@@ -99,8 +100,7 @@ impl ClusterEventRecorder {
                 self.add(change.time, &change.text);
             }
         }
-        let changes = schedule.data().get("changes").and_then(Value::as_array);
-        for change in changes.into_iter().flatten().filter_map(Value::as_str) {
+        for change in roles::changes(schedule.data()) {
             // Use the schedule's timestamp as the time of the event. All nodes then record an identical
             // event, and the log can discard duplicates.
             self.add(schedule.stamp().timestamp, change);

@@ -3,7 +3,7 @@
 use serde_json::{Map, Value};
 use verwalter_model::instances::InstancesByRole;
 use verwalter_model::instances::state::ReportedInstancePhase;
-use verwalter_model::schedule::roles::on_node;
+use verwalter_model::schedule::roles::{has_instances, on_node};
 
 /// Returns the roles (applications) for which the schedule assigns instances to `node`, but for which lithos
 /// reports none.
@@ -16,10 +16,7 @@ pub fn roles<'a>(
     reported: &InstancesByRole,
     has_sandbox: impl Fn(&str) -> bool,
 ) -> Vec<&'a str> {
-    let wants_instances = |role: &Value| {
-        let mut daemons = role["daemons"].as_object().into_iter().flat_map(Map::values);
-        daemons.any(|daemon| daemon["instances"].as_u64() > Some(0))
-    };
+    let wants_instances = |role: &Value| role.as_object().is_some_and(has_instances);
     let is_supervised = |name: &str| {
         let daemons = reported
             .get(name)

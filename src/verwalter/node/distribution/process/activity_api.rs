@@ -8,9 +8,8 @@ use cluster::ClockReading;
 use cluster::api_client::{parse_json_response, with_read_token};
 use cluster::http::{HttpConnectionId, HttpResponse, ReceivedHttpResponse};
 use common::application::activity::{ApplicationActivity, waits};
-use common::metrics::instance::InstanceExitCause;
+use common::metrics::instance::{InstanceExitCause, oom_kills, published};
 use common::metrics::reader;
-use common::metrics::values::MetricValue;
 use sys::time::UnixTime;
 use verwalter_model::instances::state::ReportedInstanceExitCause;
 
@@ -131,15 +130,11 @@ fn supervised_instances(
         ));
         return activity;
     }
-    let mut releases = BTreeMap::new();
-    let mut oom_exits = BTreeMap::new();
-    for (labels, value) in reader::read(report_api::metrics_prefix(process)).unwrap_or_default() {
-        let mut labels: BTreeMap<String, String> = serde_json::from_str(&labels).unwrap_or_default();
-        releases.extend(labels.remove("state").zip(labels.remove("release")));
-        if let (Some("ooms"), MetricValue::Counter(count)) = (labels.remove("metric").as_deref(), value) {
-            oom_exits.extend(labels.remove("group").map(|group| (group, count)));
-        }
-    }
+    let metrics = reader::read(report_api::metrics_prefix(process)).unwrap_or_default();
+    let mut releases = BTreeMap::from_iter(
+        published(&metrics).filter_map(|instance| Some((instance.name, instance.release?))),
+    );
+    let oom_exits = oom_kills(&metrics);
     for (service, statuses) in &services {
         for status in statuses {
             let mut instance = status.to_activity(service, node);

@@ -5,7 +5,8 @@ use std::path::{Path, PathBuf};
 
 use cluster::http::HttpResponse;
 use common::application::process::{
-    DeployedApplication, RULES_VARIABLE, ReleaseProcess, ReleaseProcessKind, ReleaseProcesses,
+    DeployedApplication, MOUNT_KINDS_VARIABLE, RULES_VARIABLE, ReleaseProcess, ReleaseProcessKind,
+    ReleaseProcesses,
 };
 use common::application::replicas::check_conversion;
 use common::lithos_config::container::container_file_path;
@@ -14,7 +15,7 @@ use common::lithos_config::parse;
 use common::lithos_config::sandbox::HOST_PATH_KEYS;
 use serde_json::json;
 use verwalter_model::distribution::manifest::SignedReleaseManifest;
-use verwalter_model::distribution::{release_rules, version};
+use verwalter_model::distribution::version;
 
 use super::deploy_api::RequestedParts;
 use super::report_api;
@@ -95,12 +96,12 @@ pub fn describe(process: &mut ImageDistributionProcess, application: &str) -> Di
         .first()
     {
         let origin = release.manifest.origin();
-        let rules = release.manifest.variables.get(RULES_VARIABLE);
+        let variables = &release.manifest.variables;
         deployed.version = Some(release.manifest.version.clone());
-        deployed.rules = rules.and_then(|rules| rules.as_str()).map(String::from);
+        deployed.rules = RULES_VARIABLE.get(variables);
         deployed.commit = origin.commit;
         deployed.is_dirty = origin.is_dirty;
-        deployed.mount_kinds = release_rules::mount_kinds(&release.manifest);
+        deployed.mount_kinds = MOUNT_KINDS_VARIABLE.get(variables).unwrap_or_default();
         deployed.processes =
             processes_with_volumes(release, &process.store).map_err(|reason| (503, reason))?;
     }
