@@ -1,11 +1,9 @@
 //! Selects the pages that a copy is tested with, from the requests that its parent has recently answered.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::File;
-use std::io::{self, Read, Seek, SeekFrom};
-use std::path::Path;
 
 use common::daemon::page_request::PageUrl;
+use common::output_log::retained::{read_end, wait_for_rotation};
 use verwalter_model::application::request_log::{self, LoggedRequest};
 use verwalter_model::application::sites::split_route;
 use verwalter_model::failure::{CommandResult, print_text};
@@ -29,17 +27,14 @@ const MIN_DIGEST_BYTES: usize = 8;
 
 /// Prints the [`RecentPages`] of this node's request log.
 pub fn print_recent(application: &str) -> CommandResult {
-    let mut text = String::new();
+    let mut bytes = Vec::new();
     if let Some(log) = request_log::path(application) {
-        // The current log is short after a rotation.
-        for path in [log.with_extension("log.1"), log] {
-            text += &match read_tail(&path) {
-                Err(e) if e.kind() == io::ErrorKind::NotFound => continue,
-                tail => tail.map_err(|e| format!("cannot read {}: {e}", path.display()))?,
-            };
-        }
+        let tail = wait_for_rotation(|| read_end(&log, LOG_TAIL_BYTES));
+        bytes = tail
+            .map_err(|e| format!("cannot read {}: {e}", log.display()))?
+            .bytes;
     }
-    let pages = answered_pages(&text);
+    let pages = answered_pages(&String::from_utf8_lossy(&bytes));
     let listed = Vec::from_iter(
         rank(&pages)
             .into_iter()
@@ -47,15 +42,6 @@ pub fn print_recent(application: &str) -> CommandResult {
             .map(|page| page.url),
     );
     print_text(&format!("{}\n", serde_json::json!(listed)))
-}
-
-fn read_tail(path: &Path) -> io::Result<String> {
-    let (mut file, mut bytes) = (File::open(path)?, Vec::new());
-    file.seek(SeekFrom::Start(
-        file.metadata()?.len().saturating_sub(LOG_TAIL_BYTES),
-    ))?;
-    file.take(LOG_TAIL_BYTES).read_to_end(&mut bytes)?;
-    Ok(String::from_utf8_lossy(&bytes).into())
 }
 
 fn answered_pages(log: &str) -> RecentPages {
