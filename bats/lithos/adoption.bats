@@ -293,14 +293,21 @@ END
 }
 
 # bats test_tags=release,fixture:release-0_17_0
-@test "a container that the previous release started accepts exec" {
+@test "a container that the previous release started survives the upgrade and accepts exec" {
     [ -d "$VAGGA_FIXTURES/release-0.17.0" ] || skip "this clone lacks the release's commit"
     script web <<< 'exec sleep 1000'
     echo 'web: {image: img.v1, config: /config/web.yaml}' | processes
     echo 'allow-environ: true' >> "$L/sandboxes/app.yaml"
-    PATH=$VAGGA_FIXTURES/release-0.17.0/bin:$PATH start_tree
+    mkdir "$L/upgraded"
+    cp "$VAGGA_FIXTURES"/release-0.17.0/bin/lithos_{tree,knot} "$L/upgraded"
+    PATH=$L/upgraded:$PATH start_tree
     eventually running 1
     before=$(knots)
+    cp --remove-destination "$(command -v lithos_tree)" "$L/upgraded"
+    reload
+    cmp "/proc/$TREE/exe" "$(command -v lithos_tree)"
+    # The new program must continue from the state that it was handed, not from the records.
+    run -1 grep -E 'Taking over|ERROR' "$L/log/master.log"
     kill_tree
     start_tree
     eventually lithos exec --master "$L/master.yaml" app/web true

@@ -69,15 +69,16 @@ kill_tree() { kill -KILL "$TREE"; wait "$TREE" || true; }
 @test "max-restarts leaves a failing daemon stopped, also after a reload" {
     script job 'max-restarts: 2' 'restart-timeout: 0.1' <<<'echo attempt; exit 1'
     has_attempts() { [ "$(grep -cx attempt "$L/log/stderr/app.log")" -eq "$1" ]; }
-    has_failed() { grep -aq 'failed, exit code 1, 2 restarts' "$L"/run/metrics*values; }
+    has_failed() { grep -aq 'failed, exit code 1, 2 restarts' "$L/run/metrics.values"; }
     echo 'job: {image: img.v1, config: /config/job.yaml}' | processes
     start_tree
     eventually has_failed
     has_attempts 3
-    echo 'job: {image: img.v1, config: /config/job.yaml}' | switch
+    reload
     sleep 1.5
     has_attempts 3
-    echo 'job: {image: img.v1, config: /config/job.yaml, revision: two}' | switch
+    echo 'job: {image: img.v1, config: /config/job.yaml, revision: two}' | processes
+    reload
     eventually has_attempts 6
 }
 
