@@ -86,16 +86,15 @@ options! {
     pub struct LogLineOptions {
         /// Keep printing new output
         follow: bool = flag(&["-f", "--follow"]),
-        /// Show only the last NUMBER lines of each service, or `all` (default for an application: 100, or all with
-        /// --since)
+        /// Show only the last NUMBER lines of each service, or `all`
         tail: Option<String> = option(&["-n", "--tail"], "NUMBER").once(),
         /// Show the lines since this time, such as 10m, 2h, 2026-12-24 or 2026-12-24T18:00:00Z
         since: Option<String> = option(&["--since"], "TIME").once(),
         /// Show the lines up to this time, in the same forms as --since
         until: Option<String> = option(&["--until"], "TIME").once(),
-        /// Show the time of each line, in UTC; an application's prefix already has it
+        /// Show the time of each line, in UTC
         timestamps: bool = flag(&["-t", "--timestamps"]),
-        /// Omit the prefix of each line, and an application's starts and exits
+        /// Omit the prefix of each line
         no_prefix: bool = flag(&["--no-log-prefix"]),
     }
 
