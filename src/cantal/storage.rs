@@ -319,6 +319,7 @@ impl MonitoringAgentStorage {
 #[cfg(test)]
 mod tests {
     use std::net::SocketAddr;
+    use sys::time::UnixTime;
 
     use common::metrics::values::MetricValue;
     use sys::monotonic;
