@@ -214,14 +214,14 @@ YAML
 }
 
 @test "an empty volume is seeded in development even if another service has created it" {
-    compose_project 'RUN mkdir /static; echo red > /static/style; ln /static/style /static/equal' <<'YAML'
+    compose_project 'RUN mkdir /static; echo red > /static/style' <<'YAML'
 services:
   proxy: { build: ., network_mode: host, volumes: ["static:/served:ro"] }
   web: { build: ., network_mode: host, volumes: ["static:/static"] }
 volumes: { static: }
 YAML
     [ -z "$(vagga _run --service proxy ls /served)" ]
-    vagga _run --service web sh -c 'echo blue > /static/equal; rm /static/equal; mv /static/style /static/renamed'
+    vagga _run --service web mv /static/style /static/renamed
     [ "$(vagga _run --service web ls /static)" = renamed ]
     [ "$(vagga _run --service proxy cat /served/renamed)" = red ]
 }

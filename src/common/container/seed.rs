@@ -7,16 +7,7 @@ use std::io;
 use std::os::fd::AsFd;
 
 use sys::at;
-use sys::fs::DirTreeCopyOptions;
 use sys::path::ConfinedRootDir;
-
-/// An image may store equal files as hard links, but a write to one file of a volume must not change another.
-pub fn copy_options() -> DirTreeCopyOptions {
-    DirTreeCopyOptions {
-        separates_hard_links: true,
-        ..DirTreeCopyOptions::default()
-    }
-}
 
 /// Moves the entries of `staged` into `volume`. Existing entries are kept, because another container may be
 /// writing to the volume or filling it at the same time.

@@ -21,7 +21,7 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
-use common::container::seed::{copy_options, move_entries};
+use common::container::seed::move_entries;
 use nix::fcntl::{AT_FDCWD, AtFlags, OFlag};
 use sys::at;
 use sys::fs::{
@@ -183,10 +183,12 @@ impl VolumeSeeder<'_> {
             }
             Ok(CopyFilterDecision::ALL)
         };
-        // Extended attributes include file capabilities.
         let options = DirTreeCopyOptions {
+            // Extended attributes include file capabilities.
             skip_xattrs: true,
-            ..copy_options()
+            // A deployment stores equal files as hard links, but a write to one file must not change another.
+            separates_hard_links: true,
+            ..DirTreeCopyOptions::default()
         };
         copy_selected(source, ".", &staging, CONTENT_DIR, &options, &mut select)?;
         for (path, ownership) in corrections {

@@ -4,7 +4,7 @@
 use std::io;
 use std::path::PathBuf;
 
-use common::container::seed::{copy_options, move_entries};
+use common::container::seed::move_entries;
 use nix::errno::Errno;
 use nix::fcntl::{RenameFlags, renameat2};
 use sys::fs::{DirTreeCopyOptions, FileKind, copy_tree};
@@ -152,7 +152,7 @@ fn seed_from_image(
     let options = DirTreeCopyOptions {
         overwrite_dir_attributes: true,
         ignore_chown_errors: true,
-        ..copy_options()
+        ..DirTreeCopyOptions::default()
     };
     // Open `path` with `subroot`, because it may be a symlink to the directory that is to be copied.
     copy_tree(&image.subroot(path)?, "/", root, name, &options).map(drop)
