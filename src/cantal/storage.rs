@@ -319,11 +319,11 @@ impl MonitoringAgentStorage {
 #[cfg(test)]
 mod tests {
     use std::net::SocketAddr;
-    use sys::time::UnixTime;
 
     use common::metrics::values::MetricValue;
     use sys::monotonic;
     use sys::testing::TestTempDir;
+    use sys::time::UnixTime;
 
     use super::*;
     use crate::history::tests::LIMITS;
