@@ -26,7 +26,8 @@ pub struct SpawnedCommand {
     pub exec_errors: Option<UnixStream>,
 }
 
-/// One run of a command. Dropping it kills the command's process group.
+/// One run of a command. Dropping it kills the process group of an unfinished command. As in Docker, a finished one can
+/// leave a process in the background, such as a shared connection.
 #[derive(Debug)]
 pub struct RunningCommand {
     child: SpawnedCommand,
@@ -108,7 +109,7 @@ impl Drop for RunningCommand {
         // The command may not have created its process group yet. Its PID stays valid until it is reaped.
         if self.status.is_none() {
             let _ = process::kill(self.child.pid, libc::SIGKILL);
+            let _ = process::kill_group(self.child.pid, libc::SIGKILL);
         }
-        let _ = process::kill_group(self.child.pid, libc::SIGKILL);
     }
 }
