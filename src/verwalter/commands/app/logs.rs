@@ -1,6 +1,6 @@
 //! `verwalter app logs`, which reads an application's log from every node over ssh and merges the lines.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io::{self, IsTerminal, Read};
 use std::os::fd::AsFd;
 use std::process::{Child, Stdio};
@@ -65,6 +65,9 @@ struct NodeLogStream {
     refusal: Option<String>,
 }
 
+/// A number of lines for each `process` of the streams.
+type LineCounts = BTreeMap<Option<String>, usize>;
+
 /// Prints the log of the processes `names` or of all, and returns 1 if the log of a node is missing.
 pub fn print(
     target: &ApplicationTarget,
@@ -80,7 +83,8 @@ pub fn print(
         .filter(|name| *name != request_log::PROCESS_NAME)
         .find(|name| !processes.is_empty() && !processes.contains_key(*name))
     {
-        let names = Vec::from_iter(processes.keys().map(String::as_str)).join(", ");
+        let declared = processes.iter().filter(|(_, process)| process.runs_as.is_none());
+        let names = Vec::from_iter(declared.map(|(name, _)| name.as_str())).join(", ");
         return Err(
             CommandFailure::new(format!("{application} has no process {unknown:?}"))
                 .with_next_step(format!("its processes are: {names}")),
@@ -122,7 +126,7 @@ pub fn print(
         while Instant::now() < deadline {
             receive(&mut streams, |_| true, query, Some(deadline))?;
         }
-        print_lines(merge(&mut streams, |_| false))?;
+        print_lines(merge(&mut streams, |_| false, &mut LineCounts::new()))?;
         for stream in &mut streams {
             if stream.retry_at.take_if(|at| *at <= deadline).is_some() {
                 let after = stream.cursor.or(query.since.is_none().then_some(start));
@@ -163,7 +167,7 @@ fn take_final_refusal(streams: &mut [NodeLogStream]) -> Option<String> {
         .filter(|_| streams.iter().all(|stream| stream.failures > 0))
 }
 
-/// Prints the last `tail` old lines of all nodes, and returns the number of lines that the nodes had.
+/// Prints the last `tail` old lines of each selected process, and returns the most lines that the nodes had for one.
 ///
 /// A node is read only when the merge needs its next line, so memory use does not depend on the number of lines.
 fn print_backlog(streams: &mut [NodeLogStream], query: &ApplicationLogQuery) -> Result<usize, String> {
@@ -174,20 +178,23 @@ fn print_backlog(streams: &mut [NodeLogStream], query: &ApplicationLogQuery) -> 
     while streams.iter().any(is_uncounted) && deadline.is_none_or(|deadline| Instant::now() < deadline) {
         receive(streams, is_uncounted, query, deadline)?;
     }
-    let counts = streams
-        .iter()
-        .map(|stream| stream.backlog_lines.unwrap_or(stream.lines.len()));
-    let total = counts.fold(0, usize::saturating_add);
-    let mut excess = total.saturating_sub(query.tail);
+    let mut totals = LineCounts::new();
+    for stream in &*streams {
+        let total = totals.entry(stream.process.clone()).or_default();
+        *total = total.saturating_add(stream.backlog_lines.unwrap_or(stream.lines.len()));
+    }
+    let most = totals.values().copied().max().unwrap_or(0);
+    let excess = totals
+        .into_iter()
+        .map(|(process, total)| (process, total.saturating_sub(query.tail)));
+    let mut excess = LineCounts::from_iter(excess);
     let is_awaited = |stream: &NodeLogStream| {
         is_loading(stream) && stream.backlog_lines.is_some() && stream.lines.is_empty()
     };
     loop {
-        let mut lines = merge(streams, is_awaited);
-        excess -= lines.drain(..excess.min(lines.len())).count();
-        print_lines(lines)?;
+        print_lines(merge(streams, is_awaited, &mut excess))?;
         if !streams.iter().any(is_awaited) {
-            return Ok(total);
+            return Ok(most);
         }
         receive(streams, is_awaited, query, None)?;
     }
@@ -221,17 +228,23 @@ fn receive(
 }
 
 /// Takes lines in the order of their time, until a node's next line is awaited. Each node's lines keep their order.
-fn merge(streams: &mut [NodeLogStream], is_awaited: impl Fn(&NodeLogStream) -> bool) -> Vec<String> {
+/// The first `excess` lines of each process are dropped.
+fn merge(
+    streams: &mut [NodeLogStream],
+    is_awaited: impl Fn(&NodeLogStream) -> bool,
+    excess: &mut LineCounts,
+) -> Vec<String> {
     let mut lines = Vec::new();
     while !streams.iter().any(&is_awaited) {
-        let queues = streams.iter_mut().map(|stream| &mut stream.lines);
-        let earliest = queues
-            .filter(|queue| !queue.is_empty())
-            .min_by_key(|queue| queue.front().map(|(time, _)| *time));
-        let Some((_, line)) = earliest.and_then(VecDeque::pop_front) else {
+        let pending = streams.iter_mut().filter(|stream| !stream.lines.is_empty());
+        let Some(earliest) = pending.min_by_key(|stream| stream.lines.front().map(|(time, _)| *time)) else {
             break;
         };
-        lines.push(line);
+        let line = earliest.lines.pop_front().map(|(_, line)| line);
+        match excess.get_mut(&earliest.process) {
+            Some(count) if *count > 0 => *count -= 1,
+            _ => lines.extend(line),
+        }
     }
     lines
 }
@@ -374,7 +387,7 @@ mod tests {
         let alpha = stream("alpha", &[(1, "dropped"), (3, "z"), (2, "late"), (5, "é")]);
         let mut streams = [alpha, stream("beta", &[(2, "first"), (4, "b")])];
         assert_eq!(
-            merge(&mut streams, |_| false)[1..],
+            merge(&mut streams, |_| false, &mut [(None, 1)].into()),
             [
                 "1970-01-01T00:00:02Z beta web.0: first\n",
                 "1970-01-01T00:00:03Z alpha web.0: z\n",
@@ -383,7 +396,21 @@ mod tests {
                 "1970-01-01T00:00:05Z alpha web.0: é\n",
             ]
         );
-        assert!(merge(&mut streams, |_| false).is_empty());
+        assert!(merge(&mut streams, |_| false, &mut [].into()).is_empty());
+    }
+
+    #[test]
+    fn a_busy_service_does_not_displace_the_lines_of_another_one() {
+        let mut streams = [
+            stream("alpha", &[(1, "quiet")]),
+            stream("alpha", &[(2, "dropped"), (3, "busy")]),
+        ];
+        streams[1].process = Some("web".into());
+        let lines = merge(&mut streams, |_| false, &mut [(Some("web".into()), 1)].into());
+        assert_eq!(
+            Vec::from_iter(lines.iter().filter_map(|line| line.split(": ").nth(1))),
+            ["quiet\n", "busy\n"]
+        );
     }
 
     #[test]
@@ -404,7 +431,10 @@ mod tests {
             stream("alpha", &[(1, "a"), (5, "c")]),
             stream("beta", &[(2, "b")]),
         ];
-        assert_eq!(merge(&mut streams, |stream| stream.lines.is_empty()).len(), 2);
+        assert_eq!(
+            merge(&mut streams, |stream| stream.lines.is_empty(), &mut [].into()).len(),
+            2
+        );
         assert_eq!(streams[0].lines.len(), 1);
     }
 }
