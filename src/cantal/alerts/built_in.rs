@@ -399,6 +399,9 @@ fn check_instances(
                 .sum();
             let text = match last.cause {
                 Some(instance::InstanceExitCause::Setup) => format!("cannot start, {restarts} attempts"),
+                Some(cause) if last.phase == instance::ServiceInstancePhase::Failed => {
+                    format!("has reached its restart limit: {cause}, {restarts} restarts")
+                }
                 Some(cause) => format!("is in a crash loop: {cause}, {restarts} restarts"),
                 None => format!("is in a crash loop: {restarts} restarts"),
             };

@@ -282,7 +282,10 @@ fn service_state(name: &str, process: &ApplicationReportProcess, view: &Applicat
     for (node, instance) in instances(name, view).filter(|(_, instance)| !instance.is_ready()) {
         let state = String::from(instance.state.clone());
         details.insert(match (&instance.cause, &instance.check) {
-            (Some(cause), _) if instance.crashes => format!("crash loop on {node} ({cause})"),
+            (Some(cause), _) if instance.is_restarting_repeatedly() => {
+                format!("crash loop on {node} ({cause})")
+            }
+            (Some(cause), _) if instance.crashes => format!("{state} on {node} ({cause})"),
             (_, Some(check)) => format!("{state} on {node} ({check})"),
             _ => format!("{state} on {node}"),
         });

@@ -56,7 +56,7 @@ impl ServiceInstanceStatus {
             service: service.into(),
             number: Some(self.number),
             node: Some(node.into()),
-            status: if self.crashes {
+            status: if self.is_restarting_repeatedly() {
                 "crash loop".into()
             } else {
                 self.state.clone().into()
@@ -71,6 +71,11 @@ impl ServiceInstanceStatus {
     /// started again.
     pub fn is_ready(&self) -> bool {
         self.state == ReportedInstancePhase::Reported(ServiceInstancePhase::Ready) && !self.crashes
+    }
+
+    /// Returns whether the instance is in a crash loop that its restart limit has not ended.
+    pub fn is_restarting_repeatedly(&self) -> bool {
+        self.crashes && self.state != ReportedInstancePhase::Reported(ServiceInstancePhase::Failed)
     }
 
     /// Returns whether the instance was ready and still runs, but fails its health check.
@@ -270,6 +275,9 @@ fn describe_problem(instances: &[ServiceInstanceStatus]) -> Option<String> {
         (false, _) => "did not become ready in time".into(),
         (true, Some(ReportedInstanceExitCause::Reported(InstanceExitCause::Setup))) => {
             format!("cannot start, {restarts} attempts")
+        }
+        (true, Some(cause)) if !worst.is_restarting_repeatedly() => {
+            format!("has reached its restart limit: {cause}, {restarts} restarts")
         }
         (true, Some(cause)) => format!("is in a crash loop: {cause}, {restarts} restarts"),
         (true, None) => format!("is in a crash loop: {restarts} restarts"),
