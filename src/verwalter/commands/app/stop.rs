@@ -5,7 +5,7 @@ use std::time::Duration;
 use sys::time::MonotonicTime;
 use verwalter_model::failure::{CommandFailure, CommandResult, print_text};
 
-use super::tables::{incoming_version, instances};
+use super::tables::{incoming_version, instances, service_health};
 use super::target::{ApplicationClusterView, ApplicationTarget};
 use crate::deploy::redeploy::RedeployAction;
 use crate::deploy::{DeployOptions, EXIT_UNFINISHED, redeploy};
@@ -37,14 +37,18 @@ pub fn set_stopped(
     let mut printed = String::new();
     loop {
         let verified = target.query().and_then(|view| {
-            services
-                .iter()
-                .try_for_each(|name| verify(&view, name, is_stopped))
+            let describe = |name: &String| {
+                verify(&view, name, is_stopped)?;
+                Ok(match !is_stopped && has_finished(&view, name) {
+                    true => format!("{name} has exited with code 0; to run it again, use `vagga restart --on {application} {name}`\n"),
+                    false => format!("{name} is {state}\n"),
+                })
+            };
+            services.iter().map(describe).collect::<Result<String, String>>()
         });
-        let Err(reason) = verified else {
-            return print_text(&String::from_iter(
-                services.iter().map(|name| format!("{name} is {state}\n")),
-            ));
+        let reason = match verified {
+            Ok(text) => return print_text(&text),
+            Err(reason) => reason,
         };
         if MonotonicTime::now() >= deadline {
             return Err(CommandFailure::outcome(
@@ -59,6 +63,12 @@ pub fn set_stopped(
         }
         std::thread::sleep(POLL_INTERVAL);
     }
+}
+
+/// A one-shot service runs once for each version, so that the stop during a restore does not repeat it.
+fn has_finished(view: &ApplicationClusterView, name: &str) -> bool {
+    let process = view.overview.processes.get(name);
+    process.is_some_and(|process| service_health(name, process, view).finished > 0)
 }
 
 /// Fails with the reason unless the reports prove that the service `name` is in the wanted state.

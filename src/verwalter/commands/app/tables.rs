@@ -56,7 +56,7 @@ fn application_state(report: &ApplicationReport) -> ApplicationState {
 }
 
 /// Without a leader, the state is unknown and the counts come from the nodes that have responded.
-fn service_health(
+pub fn service_health(
     name: &str,
     process: &ApplicationReportProcess,
     view: &ApplicationClusterView,

@@ -130,7 +130,7 @@ impl RemoteService<'_> {
         let host = request.send_from_host(name, tar.stdin.take().ok_or(io::ErrorKind::BrokenPipe)?);
         first_error(host, check(tar.wait()?))?;
         common::report!(
-            "copied to one instance of {}; only files in a volume outlast its restart",
+            "copied to one instance of {}; only files in a volume outlast its replacement by a release",
             self.name
         );
         Ok(())
