@@ -44,6 +44,6 @@ teardown() { remove_slices; }
         grep -rqF -- "$text" "$VAGGA_SOURCE/src" || { echo "nobody says: $text"; return 1; }
         n=$((n + 1))
     done < <(awk '/^\| Message /{ table = 1; next } !/^\|/{ table = 0 } table && /^\| `/' "$VAGGA_DOCS"/{troubleshooting,*/*}.md |
-        sed -E 's/^\| (``?)(.*)\1 \|.*\|$/\2/; s/"$/{:?}/')
+        sed -E 's/^\| (``?)(.*)\1 \|.*\|$/\2/; s/"$/{/')
     [ "$n" -ge 20 ]
 }
