@@ -71,7 +71,7 @@ const LOGS: BuiltinCommand = BuiltinCommand::new(
     "vagga logs --on shop --since 2d --until 1d web @requests",
     "vagga logs --on shop --no-log-prefix web | jq .",
 ])
-.details("\n--tail defaults to 100, or to all with --since. Without SERVICE, it is a total.\n")
+.details("\n--tail defaults to 100, or to all with --since. Without NAME, it is a total.\n")
 .uncommon()
 .overridable();
 

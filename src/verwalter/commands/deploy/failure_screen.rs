@@ -23,8 +23,8 @@ pub fn verdict_of<'a>(status: &'a ReleaseRolloutStatus, version: &str) -> Option
 
 pub fn recreate_hint(application: &str, service: &str) -> String {
     format!(
-        "A restart keeps the files outside volumes, such as a stale PID file. To start without them, run \
-         `vagga deploy --on {application} --force-recreate {service}`"
+        "`vagga restart --on {application} {service}` keeps the files outside volumes, such as a stale PID file. \
+         To start without them, run `vagga deploy --on {application} --force-recreate {service}`"
     )
 }
 

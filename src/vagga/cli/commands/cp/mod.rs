@@ -36,7 +36,7 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     &Handler::Project(run),
 )
 .examples(&["vagga cp web:/app/coverage .", "vagga cp dump.sql db:/tmp/"])
-.details("\nUnlike Compose, this combines a stopped service's files with its newest image,\nand refuses a symlink as the destination of a download.\n")
+.details("\nUnlike Compose, this refuses a symlink as the destination of a download. In\ndevelopment, it combines a stopped service's files with its newest image.\n")
 .uncommon()
 .overridable();
 
