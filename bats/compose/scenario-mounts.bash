@@ -63,8 +63,10 @@ for directory in code-*; do
     rm "$directory/removed"
 done
 echo committed >shared/README
-[ "$tool" != production ] || shop _deploy --dry-run 2>&1 | sed -n '/changed-image-files/s/^ *ignore: /ignore: /p' >~/accepted
-[ ! -s ~/accepted ] || cat ~/accepted >>shop.deploy.yaml
+if [ "$tool" = production ]; then
+    accepted=$(shop _deploy --dry-run 2>&1 | grep -oE '"(changed-image-files|discarded-files):[^"]*"' | sort -u | paste -sd ,) || true
+    echo "ignore: [$accepted]" >>shop.deploy.yaml
+fi
 step compose rebuild $services
 without_new_data() { differs production 'Project mount as data' '/README/d' "$@"; }
 without_new_data without_changes_to_code observe_contents 'after a release'

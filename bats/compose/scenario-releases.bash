@@ -85,7 +85,7 @@ if [ "$tool" = production ]; then
     expect 126 exit_code compose up -d
     cp ~/stderr ~/release-output
     expect 1 grep -c '"./settings": CHOICE' ~/release-output
-    expect 1 grep -c '"./app/code": data' ~/release-output
+    expect 1 grep -c '"./app": checkout' ~/release-output
     sed -i 's|}|, ./settings: data, ./app/code: data, /uploads: data}|' shop.deploy.yaml
     step compose up -d
     expect 'closed photo' kept_files
