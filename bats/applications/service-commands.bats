@@ -175,7 +175,8 @@ SH
     within 30 prints '^  worker\.[0-9a-f]{8}: /site/uploads/1 on alpha$' shop _ps
     id=$(shop _ps --json | jq -r '.set_aside[].id')
     [ "$(shop _set-aside "$id" | tar -xO)" = photo ]
-    within 60 prints 'replaced instances of shop have left files' on alpha cantal alerts
+    # The alert fires once its cause has lasted for a minute.
+    within 100 prints 'replaced instances of shop have left files' on alpha cantal alerts
     shop _set-aside --delete "$id"
     [ "$(shop _ps --json | jq -c .set_aside)" = '[]' ]
 
