@@ -1,0 +1,110 @@
+"""Compares generated projects under Docker Compose, `vagga up` and `vagga deploy`.
+
+The results must be equal, unless vagga stops or the manual names the difference. vagga must refuse what Compose refuses.
+The exit code is 1 after an unnamed difference, or if too few of the valid projects run.
+"""
+
+import argparse
+import contextlib
+import os
+import re
+import sys
+import tempfile
+from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+from .cases import Case, generate, vocabulary_problems
+from .differences import Difference, manual_problems
+from .runs import Comparer, Oracle, Outcome
+from .shrinking import Shrinker
+from .spelling import describe
+from .tools import Development, Production
+
+TOOLS = {tool.name: tool for tool in (Development, Production)}
+
+
+def parse_options() -> argparse.Namespace:
+    parser = argparse.ArgumentParser("generate", description=__doc__)
+    parser.add_argument("--print", type=int, metavar="SEED", help="print the project of this seed, and run nothing")
+    parser.add_argument("--check", action="store_true", help="only check the generator's tables against the schema and the manual")
+    parser.add_argument("--seed", type=int, default=1, help="the seed of the first project; the others count up (1)")
+    parser.add_argument("--development", type=int, default=10, metavar="COUNT", help="projects for `vagga up` (10)")
+    parser.add_argument("--production", type=int, default=2, metavar="COUNT", help="projects for `vagga deploy` (2)")
+    parser.add_argument("--jobs", type=int, default=4, help="parallel projects, at most 99 (4)")
+    parser.add_argument("--cache", type=Path, metavar="DIR", help="keep the results of Docker Compose for later runs")
+    parser.add_argument("--shrink", type=int, default=30, metavar="TRIALS", help="runs for shrinking each kind of difference (30)")
+    parser.add_argument("--only", default="", metavar="REGEX", help="shrink only the kinds of difference that match")
+    parser.add_argument("--min-ran", type=int, default=0, metavar="PERCENT", help="the share of valid projects that must run (0)")
+    return parser.parse_args()
+
+
+def cpu_seconds() -> float:
+    """Returns the CPU time of the test's PID namespace, including the daemons and all processes that have exited."""
+    ticks = 0
+    for path in Path("/proc").glob("[0-9]*/stat"):
+        with contextlib.suppress(OSError):
+            ticks += sum(map(int, path.read_text().rpartition(")")[2].split()[11:15]))
+    return ticks / os.sysconf("SC_CLK_TCK")
+
+
+def search(comparer: Comparer, name: str, options: argparse.Namespace, found: dict[str, tuple[Case, Difference]]) -> bool:
+    """Adds the earliest example of each kind of difference to `found`. Returns whether enough projects have run."""
+    cases = [generate(options.seed + number) for number in range(getattr(options, name))]
+    verdicts: Counter[str] = Counter()
+    cpu_before = cpu_seconds()
+    runs_before = comparer.oracle.run_count
+
+    def compare(case: Case) -> Outcome:
+        return comparer.compare(TOOLS[name], case)
+
+    with ThreadPoolExecutor(options.jobs) as pool:
+        for case, outcome in zip(cases, pool.map(compare, cases), strict=True):
+            verdicts[outcome.verdict] += 1
+            print(f"{name}, seed {case.seed}: {outcome.verdict} {outcome.reason}".strip())
+            for difference in outcome.differences:
+                if difference.kind not in found or difference.step < found[difference.kind][1].step:
+                    found[difference.kind] = (case, difference)
+                    print(f"  {difference}")
+    counts = ", ".join(f"{count} {verdict}" for verdict, count in verdicts.most_common())
+    cost = (cpu_seconds() - cpu_before) / len(cases)
+    print(f"{name}: {counts}; {cost:.2f} CPU seconds per project, with {comparer.oracle.run_count - runs_before} runs of Docker")
+    if 100 * verdicts["ran"] < options.min_ran * (verdicts["ran"] + verdicts["stopped"]) or (options.min_ran and not verdicts["ran"]):
+        print(f"{name}: fewer than {options.min_ran}% of the valid projects ran")
+        return False
+    return True
+
+
+def shrink(comparer: Comparer, case: Case, difference: Difference, max_trials: int) -> str:
+    def reproduce(candidate: Case) -> Difference | None:
+        differences = comparer.compare(TOOLS[difference.tool], candidate).differences
+        return next((other for other in differences if other.kind == difference.kind), None)
+
+    shrinker = Shrinker(case, difference, reproduce, max_trials)
+    shrinker.shrink()
+    return f"\n=== {difference.kind} (seed {case.seed})\n{shrinker.difference}\n{describe(shrinker.case)}"
+
+
+def main() -> int:
+    sys.stdout.reconfigure(line_buffering=True)  # type: ignore[union-attr]
+    options = parse_options()
+    if options.print is not None:
+        print(describe(generate(options.print)), end="")
+        return 0
+    problems = vocabulary_problems() + manual_problems()
+    if problems or options.check:
+        print(*problems, sep="\n")
+        return int(bool(problems))
+    found: dict[str, tuple[Case, Difference]] = {}
+    with tempfile.TemporaryDirectory() as scratch:
+        comparer = Comparer(Oracle(options.cache or Path(scratch)), options.jobs)
+        enough_ran = [search(comparer, name, options, found) for name in TOOLS if getattr(options, name)]
+        selected = [example for kind, example in found.items() if options.shrink and re.search(options.only, kind)]
+        with ThreadPoolExecutor(options.jobs) as pool:
+            for report in pool.map(lambda example: shrink(comparer, example[0], example[1], options.shrink), selected):
+                print(report, end="")
+    print(f"{len(found)} kinds of unnamed difference")
+    return int(bool(found) or not all(enough_ran))
+
+
+sys.exit(main())

@@ -1,0 +1,289 @@
+"""Plays the steps of a case with one tool, and compares our results with those of Docker Compose."""
+
+import dataclasses
+import hashlib
+import json
+import os
+import queue
+import re
+import threading
+import time
+from collections import Counter
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from .cases import Case, Document, Step, document_at
+from .differences import Difference, unnamed_differences
+from .observation import TIMEOUT_SCALE, Field, Observation, Probe, leave_files, observe_service, ready_probes
+from .spelling import SYNTAX_STYLES, files_at
+from .tools import Development, Docker, Result, Tool
+
+# A crash is repeated, because a restart policy can have a limit.
+MAX_CRASHES = 3
+# These aspects can still change after a command has returned.
+SETTLING_ASPECTS = ("instances", "replaced", "name", "local port", "public port", "logs")
+# After a difference in these aspects, the later steps would start from different states.
+LIFECYCLE_ASPECTS = ("instances", "replaced", "restarts")
+
+
+def poll(seconds: float) -> Iterator[None]:
+    """Yields at once, and then at growing intervals until the timeout."""
+    deadline = time.monotonic() + seconds
+    interval = 0.05
+    yield
+    while time.monotonic() < deadline:
+        time.sleep(interval)
+        interval = min(interval * 1.5, 1)
+        yield
+
+
+class Run:
+    def __init__(self, tool: Tool, case: Case) -> None:
+        self.tool = tool
+        self.case = case
+        self.probes: dict[int, Probe] = {}
+        self.previous: list[Probe] = []
+        self.events: Observation = {}
+        self.document: Document = {}
+
+    def instances(self, service: str | None = None) -> list[Probe]:
+        for pid, name in ready_probes(self.tool.slot).items():
+            if pid not in self.probes:
+                try:
+                    self.probes[pid] = Probe(pid, name)
+                except OSError:
+                    continue
+        return [probe for probe in self.probes.values() if service in (None, probe.service) and not probe.has_exited()]
+
+    def live_services(self) -> list[str]:
+        return sorted(probe.service for probe in self.instances())
+
+    def wait_for_docker(self) -> None:
+        """Waits until each running container has a listening probe."""
+        assert isinstance(self.tool, Docker)
+        if not any(self.tool.live_services() == self.live_services() for _ in poll(30 * TIMEOUT_SCALE)):
+            raise OSError("a container has no probe")
+
+    def perform(self, index: int, expected: Observation | None = None) -> Result:
+        step = self.case.steps[index]
+        self.previous = self.instances()
+        for probe in self.previous:
+            leave_files(probe, index)
+        self.events = {}
+        self.document = document_at(self.case, index)
+        if step.operation == "crash":
+            self.crash(step, expected or {})
+            return Result([], 0, "")
+        if step.operation == "restart":
+            return self.tool.command("restart", step.service)
+        self.tool.write(files_at(self.case, index))
+        return self.tool.up(self.document)
+
+    def crash(self, step: Step, expected: Observation) -> None:
+        restarts = Field(step.service, "restarts", f"after exit code {step.value}")
+        count = 0
+        while count < MAX_CRASHES and (victims := self.instances(step.service)):
+            for probe in victims:
+                probe.send(f"exit {step.value}")
+                probe.has_exited(30)
+            if isinstance(self.tool, Docker):
+                self.wait_for_docker()
+            else:
+                # Only the absence of a restart takes the whole timeout.
+                seconds = 30 * TIMEOUT_SCALE if count < int(expected.get(restarts, 0)) else self.tool.settle_seconds
+                any(len(self.instances(step.service)) == len(victims) for _ in poll(seconds))
+            count += bool(self.instances(step.service))
+        self.events[restarts] = str(count)
+
+    def observe(self, step: Step) -> Observation:
+        instances = self.instances()
+        first = {probe.service: probe for probe in reversed(instances)}
+        observation = self.tool.observe_ports(self.document)
+        for probe in self.previous:
+            if probe.has_exited() and step.operation != "crash" and Field(probe.service, "signal") not in self.events:
+                self.events[Field(probe.service, "signal")] = probe.stop_signal()
+        for name, count in Counter(probe.service for probe in instances).items():
+            observation[Field(name, "instances")] = str(count)
+            observation[Field(name, "replaced", f"by {step.operation}")] = str(first[name] not in self.previous)
+            observation |= observe_service(first[name], self.document, self.tool.slot)
+            service = self.document["services"].get(name, {})
+            for other, options in service.get("depends_on", {}).items():
+                is_new = other in first and first[name] not in self.previous and step.operation in ("up", "edit", "release")
+                if is_new and options.get("condition") == "service_healthy":
+                    observation[Field(name, "waited for health", f"in {step.operation}")] = str(first[name].started > first[other].ready)
+            if step.operation == "up" and service.get("logging", {}).get("driver") == "none":
+                observation[Field(name, "logs")] = str("output of the probe" in self.tool.command("logs", name).stdout)
+        return observation | self.events
+
+    def close(self) -> None:
+        self.tool.remove_services()
+        if any(not self.instances() for _ in poll(120 * TIMEOUT_SCALE)):
+            for probe in self.probes.values():
+                probe.descriptors.close()
+        else:
+            raise RuntimeError(f"cannot stop the services in {self.tool.directory}")
+
+
+class Oracle:
+    """Returns the results of Docker Compose. A cache entry depends on the project, on Compose and on the code that observes."""
+
+    def __init__(self, cache: Path) -> None:
+        self.cache = cache
+        self.lock = threading.Lock()
+        self.run_count = 0
+        sources = (Path(__file__).with_name(name).read_bytes() for name in ("probe.c", "images.py", "observation.py"))
+        with open(os.environ["COMPOSE_PLUGIN"], "rb") as compose:
+            self.version = hashlib.sha256(b"".join(sources) + hashlib.file_digest(compose, "sha256").digest()).hexdigest()
+        cache.mkdir(parents=True, exist_ok=True)
+
+    def cached(self, key: object, compute: Callable[[Docker], str]) -> str:
+        path = self.cache / hashlib.sha256(json.dumps([self.version, key]).encode()).hexdigest()
+        if path.exists():
+            return path.read_text()
+        # Docker has only slot 0, because projects can choose their subnets.
+        with self.lock:
+            if not path.exists():
+                docker = Docker(0)
+                try:
+                    path.with_suffix(".new").write_text(compute(docker))
+                    path.with_suffix(".new").rename(path)
+                finally:
+                    docker.remove_files()
+            return path.read_text()
+
+    def refusal(self, case: Case) -> str:
+        """Returns the error of `docker compose config`, or an empty string."""
+        files = files_at(case, 0)
+
+        def validate(docker: Docker) -> str:
+            docker.write(files)
+            result = docker.command("config", "--quiet")
+            return result.stdout.strip().replace(f"{docker.directory}/", "") if result.returncode else ""
+
+        return self.cached(files, validate)
+
+    def observations(self, case: Case) -> tuple[list[Observation], str]:
+        """Returns an observation for each step before the first that fails, and the error of that step."""
+        key = [(str(step), files_at(case, index)) for index, step in enumerate(case.steps)]
+        steps, error = json.loads(self.cached(key, lambda docker: self.play(docker, case)))
+        return [{Field(*name): value for name, value in step} for step in steps], error
+
+    def play(self, docker: Docker, case: Case) -> str:
+        self.run_count += 1
+        run = Run(docker, case)
+        steps = []
+        error = ""
+        try:
+            for index, step in enumerate(case.steps):
+                if (result := run.perform(index)).returncode != 0:
+                    error = result.stdout.strip().splitlines()[-1]
+                    break
+                run.wait_for_docker()
+                steps.append(list(run.observe(step).items()))
+        except OSError as failure:
+            error = str(failure)
+        finally:
+            run.close()
+        return json.dumps([steps, error])
+
+
+@dataclass
+class Outcome:
+    """`verdict` is ran, stopped, invalid (Compose refuses the project) or unverified (Compose cannot run it here)."""
+
+    verdict: str
+    reason: str = ""
+    differences: list[Difference] = field(default_factory=list)
+
+
+def summarize(output: str) -> str:
+    lines = output.strip().splitlines()
+    start = next((number for number, line in enumerate(lines) if line.lower().startswith("error")), max(len(lines) - 3, 0))
+    return " ".join(" ".join(lines[start:]).split())[:400]
+
+
+class Comparer:
+    def __init__(self, oracle: Oracle, slot_count: int) -> None:
+        self.oracle = oracle
+        self.slots: queue.Queue[int] = queue.Queue()
+        for slot in range(1, slot_count + 1):
+            self.slots.put(slot)
+
+    @contextmanager
+    def tool(self, kind: type[Development]) -> Iterator[Development]:
+        slot = self.slots.get()
+        tool = kind(slot)
+        try:
+            yield tool
+        finally:
+            tool.remove_files()
+            self.slots.put(slot)
+
+    def can_read(self, case: Case) -> bool:
+        with self.tool(Development) as tool:
+            tool.write(files_at(case, 0))
+            return tool.command("config", "--quiet").returncode == 0
+
+    def compare(self, kind: type[Development], case: Case) -> Outcome:
+        refusal = self.oracle.refusal(case)
+        # Without a typing error, the project follows the schema, which can be newer than Compose.
+        if not case.typing_error and re.search("additional propert", refusal):
+            return Outcome("unverified", refusal)
+        if refusal and not self.can_read(case):
+            return Outcome("invalid", refusal)
+        with self.tool(kind) as tool:
+            run = Run(tool, case)
+            try:
+                result = run.perform(0)
+                if refusal:
+                    subject = f"{case.typing_error.key}, {case.typing_error.kind}" if case.typing_error else ""
+                    accepted = Difference(kind.name, 0, Field("", "validation", subject), refusal, "exit code 0")
+                    return Outcome("invalid", refusal, [accepted] if result.returncode == 0 else [])
+                if not tool.is_stop(result):
+                    return self.follow(run, result)
+            finally:
+                run.close()
+        outcome = Outcome("stopped", summarize(result.stdout))
+        if kind is Development and not self.can_read(case) and self.can_read(dataclasses.replace(case, styles=case.styles - SYNTAX_STYLES)):
+            subject = re.sub(r"^.*?:\d+:\d+: ", "", outcome.reason)[:40]
+            outcome.differences.append(Difference(kind.name, 0, Field("", "syntax", subject), "valid", outcome.reason))
+        return outcome
+
+    def follow(self, run: Run, result: Result) -> Outcome:
+        """Compares each step of a run whose first step has returned `result`."""
+        observations, error = self.oracle.observations(run.case)
+        outcome = Outcome("ran" if observations else "unverified", error)
+        for index, expected in enumerate(observations):
+            if index > 0:
+                result = run.perform(index, expected)
+            if run.tool.is_stop(result):
+                outcome.reason = summarize(result.stdout)
+                break
+            if result.returncode != 0:
+                command = Field("", "exit code", f"{result.returncode} in {run.case.steps[index].operation}")
+                outcome.differences.append(Difference(run.tool.name, index, command, "success", summarize(result.stdout)))
+                break
+            actual, differences = self.settle(run, index, expected)
+            known = {difference.field for difference in outcome.differences}
+            outcome.differences += [difference for difference in differences if difference.field not in known]
+            if any(name.aspect in LIFECYCLE_ASPECTS and actual.get(name) != expected.get(name) for name in actual | expected):
+                break
+        return outcome
+
+    def settle(self, run: Run, index: int, expected: Observation) -> tuple[Observation, list[Difference]]:
+        services = {name.service for name in expected if name.aspect == "instances"}
+        any(services <= set(run.live_services()) for _ in poll(10 * TIMEOUT_SCALE))
+        actual: Observation = {}
+        differences = unnamed_differences(run.tool.name, run.case, index, expected, actual)
+        for _ in poll(run.tool.settle_seconds):
+            try:
+                actual = run.observe(run.case.steps[index])
+            except OSError:
+                # An old instance has exited during the observation.
+                continue
+            differences = unnamed_differences(run.tool.name, run.case, index, expected, actual)
+            if not any(difference.field.aspect in SETTLING_ASPECTS for difference in differences):
+                break
+        return actual, differences

@@ -1,0 +1,229 @@
+"""Runs the commands of a case under Docker Compose, under `vagga up` and on the server. `generate` has prepared all three."""
+
+import http.client
+import itertools
+import json
+import os
+import re
+import shutil
+import socket
+import ssl
+import subprocess
+import threading
+from pathlib import Path
+from typing import Any
+
+from . import vocabulary
+from .cases import Document
+from .observation import TIMEOUT_SCALE, Observation, client_socket, identity, observe_ports, public_field
+
+CLUSTER = Path(os.environ.get("CLUSTER", "."))
+HOST_ADDRESS = "203.0.113.2"
+SERVER_ADDRESS = "10.77.0.11"
+WORKSTATION_USER = 23457
+Result = subprocess.CompletedProcess[str]
+
+
+def execute(command: list[str], directory: Path) -> Result:
+    try:
+        return subprocess.run(
+            command, cwd=directory, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=180 * TIMEOUT_SCALE
+        )
+    except subprocess.TimeoutExpired as error:
+        return Result(command, 124, f"{(error.stdout or b'').decode()}\nerror: timed out")
+
+
+def require(result: Result) -> None:
+    if result.returncode != 0:
+        raise RuntimeError(f"{' '.join(result.args)} exited with code {result.returncode}:\n{result.stdout}")
+
+
+class Tool:
+    """One run of a case. Parallel runs have different slots, and thus their own names and ports."""
+
+    name: str
+    owner = WORKSTATION_USER
+    public_address = HOST_ADDRESS
+    # The time in which an instance must appear, disappear or restart after a command has returned.
+    settle_seconds = 2 * TIMEOUT_SCALE
+
+    def __init__(self, slot: int) -> None:
+        self.slot = f"slot{slot:02}"
+        self.port_offset = 100 * slot
+        self.root = CLUSTER / "home" / f"{self.name}-{slot}"
+        self.directory = self.root / self.slot
+        self.files: dict[str, str] = {}
+        self.create_directory(self.directory)
+
+    def create_directory(self, path: Path) -> None:
+        if not path.exists():
+            self.create_directory(path.parent)
+            path.mkdir()
+            os.chown(path, self.owner, self.owner)
+
+    def write_file(self, path: Path, content: str) -> None:
+        self.create_directory(path.parent)
+        content = re.sub(r"\b200\d\d\b", lambda port: str(int(port[0]) + self.port_offset), content)
+        path.write_text(content.replace("slot00", self.slot))
+        path.chmod(vocabulary.FILE_MODES.get(path.name, 0o644))
+        os.chown(path, self.owner, self.owner)
+
+    def write(self, files: dict[str, str]) -> None:
+        for name, content in files.items():
+            if self.files.get(name) != content:
+                self.write_file(self.directory / name, content)
+        for name in self.files.keys() - files.keys():
+            (self.directory / name).unlink()
+        self.files = files
+
+    def command(self, *arguments: str) -> Result:
+        raise NotImplementedError
+
+    def up(self, document: Document) -> Result:
+        has_build = any("build" in service for service in document["services"].values())
+        return self.command("up", "-d", *["--build"] * has_build)
+
+    def is_stop(self, result: Result) -> bool:
+        """Returns whether a failed command has declined the project, instead of breaking while it ran."""
+        return result.returncode == 126 or (result.returncode == 121 and re.search(r"\.vagga(\.settings)?\.yaml", result.stdout) is not None)
+
+    def observe_ports(self, document: Document) -> Observation:
+        return observe_ports(document, self.port_offset, self.public_address)
+
+    def remove_services(self) -> None:
+        raise NotImplementedError
+
+    def remove_files(self) -> None:
+        shutil.rmtree(self.root)
+
+
+class Docker(Tool):
+    name = "docker"
+    owner = 0
+
+    def command(self, *arguments: str) -> Result:
+        return execute([os.environ["COMPOSE_PLUGIN"], *arguments], self.directory)
+
+    def api(self, method: str, path: str) -> Any:
+        """Costs far less than a start of Docker's client."""
+        connection = http.client.HTTPConnection("docker")
+        with socket.socket(socket.AF_UNIX) as connection.sock:
+            connection.sock.connect(os.environ["DOCKER_HOST"].removeprefix("unix://"))
+            connection.request(method, path)
+            return json.loads(connection.getresponse().read() or "null")
+
+    def live_services(self) -> list[str]:
+        """Returns the service of each container that runs or is about to restart."""
+        return sorted(container["Labels"]["com.docker.compose.service"] for container in self.api("GET", "/containers/json"))
+
+    def remove_services(self) -> None:
+        for container in self.api("GET", "/containers/json?all=1"):
+            self.api("DELETE", f"/containers/{container['Id']}?force=1&v=1")
+        for volume in self.api("GET", "/volumes")["Volumes"]:
+            self.api("DELETE", f"/volumes/{volume['Name']}")
+        self.api("POST", "/networks/prune")
+
+
+class Development(Tool):
+    name = "development"
+    launcher = "enter"
+
+    def workstation(self, *command: str) -> Result:
+        return execute([str(CLUSTER / "workstation" / self.launcher), "env", f"XDG_DATA_HOME={self.root}/data", *command], self.directory)
+
+    def command(self, *arguments: str) -> Result:
+        return self.workstation("vagga", *arguments)
+
+    def remove_services(self) -> None:
+        self.command("down", "--remove-orphans")
+
+
+class Production(Development):
+    """Each case gets a new application. One that has no release yet serves the next case too."""
+
+    name = "production"
+    launcher = "run"
+    public_address = SERVER_ADDRESS
+    settle_seconds = 6 * TIMEOUT_SCALE
+    cluster_lock = threading.Lock()
+    numbers = itertools.count()
+    unused_applications: dict[bool, list[str]] = {False: [], True: []}
+
+    def __init__(self, slot: int) -> None:
+        super().__init__(slot)
+        self.application = ""
+        self.has_domain = False
+        self.has_release = False
+        self.stored_variables = ""
+
+    def verwalter(self, *arguments: str) -> None:
+        require(self.workstation("env", "-C", str(CLUSTER / "home"), "verwalter", *arguments))
+
+    def create_application(self) -> None:
+        with self.cluster_lock:
+            if unused := self.unused_applications[self.has_domain]:
+                self.application = unused.pop()
+                return
+            self.application = f"app{os.getpid()}-{next(self.numbers)}"
+            self.verwalter("new", self.application, *["--domain", f"{self.application}.example.com"] * self.has_domain)
+
+    def command(self, *arguments: str) -> Result:
+        return self.workstation("vagga", arguments[0], "--on", self.application, *arguments[1:])
+
+    def up(self, document: Document) -> Result:
+        if not self.application:
+            self.has_domain = any("ports" in service for service in document["services"].values())
+            self.create_application()
+        self.write_deploy_file()
+        if (result := self.store_variables()) and result.returncode != 0:
+            return result
+        require(self.workstation("sh", "-c", "git init -q --template= && git add -A && git commit -q --allow-empty -m Release"))
+        result = self.command("deploy", "--yes")
+        self.has_release |= not self.is_stop(result)
+        return result
+
+    def write_deploy_file(self) -> None:
+        """Answers the questions that every such project gets. The file accepts no difference."""
+        path = self.directory / f"{self.application}.deploy.yaml"
+        lines = [line for line in (path.read_text() if path.exists() else "").splitlines() if not line.startswith(("compose:", "mounts:"))]
+        if "compose.override.yaml" in self.files:
+            lines.insert(0, "compose: {files: [compose.yaml, compose.override.yaml]}")
+        if "uploads/logo.txt" in self.files:
+            lines.insert(0, "mounts: {./uploads: data}")
+        self.write_file(path, "".join(f"{line}\n" for line in lines))
+
+    def store_variables(self) -> Result | None:
+        """Makes the case's `.env` the production version. The workstation's file gets other values, which no service may see."""
+        variables = self.files.get(".env", "")
+        if variables in ("", self.stored_variables):
+            return None
+        self.stored_variables = variables
+        self.write_file(self.root / "production.env", variables)
+        self.write_file(self.directory / ".env", variables.replace("=", "=workstation-"))
+        self.write_file(self.directory / ".gitignore", ".env\n")
+        return self.command("secret", "--env-file", str(self.root / "production.env"), "--as", ".env")
+
+    def observe_ports(self, document: Document) -> Observation:
+        observation = super().observe_ports(document)
+        if self.has_domain and (target := self.request_domain()):
+            observation[public_field(target)] = "open"
+        return observation
+
+    def request_domain(self) -> str | None:
+        domain = f"{self.application}.example.com"
+        context = ssl.create_default_context(cafile=CLUSTER / "ca/root.pem")
+        connection = http.client.HTTPConnection(domain)
+        try:
+            with context.wrap_socket(client_socket(socket.SOCK_STREAM, True), server_hostname=domain) as connection.sock:
+                connection.sock.connect((SERVER_ADDRESS, 443))
+                connection.request("GET", "/")
+                return identity(connection.getresponse().read())
+        except OSError:
+            return None
+
+    def remove_services(self) -> None:
+        with self.cluster_lock:
+            if self.has_release:
+                self.verwalter("apps", "remove", "--yes", self.application)
+            elif self.application:
+                self.unused_applications[self.has_domain].append(self.application)
