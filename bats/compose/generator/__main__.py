@@ -14,7 +14,7 @@ from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from .cases import Case, generate, vocabulary_problems
+from .cases import Case, generate, mistyped_variants, vocabulary_problems
 from .differences import Difference, manual_problems
 from .runs import Comparer, Oracle, Outcome
 from .shrinking import Shrinker
@@ -55,14 +55,16 @@ def search(comparer: Comparer, name: str, options: argparse.Namespace, found: di
     cpu_before = cpu_seconds()
     runs_before = comparer.oracle.run_count
 
-    def compare(case: Case) -> Outcome:
-        return comparer.compare(TOOLS[name], case)
+    def compare(case: Case) -> list[tuple[Case, Outcome]]:
+        variants = filter(comparer.is_misread, mistyped_variants(case) if TOOLS[name] is Development else [])
+        return [(each, comparer.compare(TOOLS[name], each)) for each in (case, *variants)]
 
     with ThreadPoolExecutor(options.jobs) as pool:
-        for case, outcome in zip(cases, pool.map(compare, cases), strict=True):
+        for results in pool.map(compare, cases):
+            case, outcome = results[0]
             verdicts[outcome.verdict] += 1
             print(f"{name}, seed {case.seed}: {outcome.verdict} {outcome.reason}".strip())
-            for difference in outcome.differences:
+            for case, difference in ((variant, difference) for variant, result in results for difference in result.differences):
                 if difference.kind not in found or difference.step < found[difference.kind][1].step:
                     found[difference.kind] = (case, difference)
                     print(f"  {difference}")

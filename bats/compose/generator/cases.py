@@ -4,7 +4,7 @@ import copy
 import json
 import random
 import re
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 from . import schema, vocabulary
@@ -13,6 +13,7 @@ from .vocabulary import lookup
 Document = dict[str, Any]
 SERVICE_PREFIX = "services.*."
 FIRST_PORT = 20000
+VARIANT_COUNT = 3
 # The probability of each way to write a project. spelling.py describes them.
 STYLES = {"short": 0.7, "flow": 0.6, "quotes": 0.5, "comments": 0.3, "tight comments": 0.05, "defaults": 0.2, "anchors": 0.3}
 STYLES |= {"override": 0.2, "extends": 0.15, "include": 0.1}
@@ -163,11 +164,18 @@ def generate(seed: int) -> Case:
     operations = rng.sample(["edit", "release", "restart", "crash"], rng.choice([0, 1, 1, 2, 3]))
     steps = (Step("up"), *(generate_step(rng, document, operation) for operation in operations))
     styles = frozenset(style for style, probability in STYLES.items() if rng.random() < probability)
-    typing_error = None
-    if rng.random() < 0.2:
-        service = rng.choice(names)
-        typing_error = TypingError(service, rng.choice(["environment", *document["services"][service]]), rng.choice(TYPING_ERRORS))
-    return Case(seed, document, steps, styles, typing_error)
+    return Case(seed, document, steps, styles, generate_typing_error(rng, document) if rng.random() < 0.1 else None)
+
+
+def generate_typing_error(rng: random.Random, document: Document) -> TypingError:
+    service = rng.choice(list(document["services"]))
+    return TypingError(service, rng.choice(["environment", *document["services"][service]]), rng.choice(TYPING_ERRORS))
+
+
+def mistyped_variants(case: Case) -> list[Case]:
+    """Returns the project with further typing errors, which cost little because they are only validated."""
+    rng = random.Random(f"variants {case.seed}")
+    return [replace(case, steps=case.steps[:1], typing_error=generate_typing_error(rng, case.document)) for _ in range(VARIANT_COUNT)]
 
 
 def release_at(case: Case, index: int) -> int:
@@ -195,6 +203,9 @@ def complete(document: Document, release: int) -> None:
         image = service.pop("image", "plain")
         if "build" not in service:
             service["image"] = f"{image}{release}"
+        # Compose cannot copy a file into a read-only container.
+        if re.search('"(inline|from_variable)"', json.dumps(service)):
+            service.pop("read_only", None)
         service.setdefault("environment", {})["PROBE"] = f"slot00/{name}"
         for dependency, options in service.get("depends_on", {}).items():
             if dependency in services and options.get("condition") == "service_healthy":

@@ -51,15 +51,51 @@ def is_added(difference: Difference, _service: Document) -> bool:
     return difference.expected is None
 
 
+def mentions(service: Document, key: str, pattern: str) -> bool:
+    return re.search(pattern, json.dumps(service.get(key))) is not None
+
+
+def is_loopback_port(difference: Difference, service: Document) -> bool:
+    return difference.actual is None and not mentions(service, "ports", rf"0\.0\.0\.0:\d+:{difference.field.subject}\b")
+
+
+def is_tmpfs_without_mode(difference: Difference, service: Document) -> bool:
+    path = difference.field.subject
+    is_tmpfs = mentions(service, "tmpfs", f'"{path}(?![^"]*(mode|uid)=)') or mentions(service, "volumes", f'"{path}", "tmpfs": {{(?!"mode)')
+    return is_tmpfs and difference.actual in ("1777", "1")
+
+
+def is_restart_without_policy(difference: Difference, service: Document) -> bool:
+    may_finish = difference.field.subject.endswith(" 0") and not service.keys() & {"ports", "expose", "healthcheck"}
+    return difference.expected == "0" and not may_finish
+
+
+def has_replicas(_difference: Difference, service: Document) -> bool:
+    return "scale" in service or "replicas" in service.get("deploy", {})
+
+
+# fmt: off
 NAMED = [
-    NamedDifference("development", DEVELOPMENT_HELP, "Additional variables: TERM, CANTAL_PATH, VAGGA_COMMAND, VAGGA_SUBCOMMAND, and the host's proxy and CA settings",
-        r"variable (TERM|CANTAL_PATH|VAGGA_(SUB)?COMMAND|\w*(CERT|CA_?(INFO|BUNDLE))\w*)", is_added),
+    NamedDifference("development", DEVELOPMENT_HELP, "Additional variables: TERM, CANTAL_PATH, VAGGA_COMMAND, VAGGA_SUBCOMMAND, and the host's",
+                    r"variable (TERM|CANTAL_PATH|VAGGA_(SUB)?COMMAND|\w*(CERT|CA_?(INFO|BUNDLE))\w*)", is_added),
+    NamedDifference("development", TABLE, "On [`127.0.0.1`, and not below 1024]", "public port .*", is_loopback_port),
+    NamedDifference("development", TABLE, "Ignored, except for `ulimits` and `replicas: 0`", "instances", has_replicas),
+    NamedDifference("development", TABLE, "Apply, with `ulimits` and `read_only` | Ignored", "(writable|content) (/tmp|/data|/var/.*)",
+                    lambda _, service: service.get("read_only") is True),
+    NamedDifference("development", DEVELOPMENT_HELP, "tmpfs: has mode 1777", "(mode|writable) .*", is_tmpfs_without_mode),
+    NamedDifference("development", DEVELOPMENT_HELP, "Non-root user with a writable project mount: the user and root trade places as file owners",
+                    "owner .*|(writable|content) /uploads", lambda _, service: mentions(service, "volumes", "/uploads")),
+    NamedDifference("development", DEVELOPMENT_HELP, "Private file: a non-root user gets its own copy of a read-only mount or secret",
+                    "(owner|content) (/run/secrets/from_file|/etc/secret)", lambda difference, _: difference.expected in ("0:0", "unreadable")),
     NamedDifference("production", PRODUCTION_HELP, "Additional variables: TERM, CANTAL_PATH, LITHOS_NAME and LITHOS_CONFIG",
-        "variable (TERM|CANTAL_PATH|LITHOS_NAME|LITHOS_CONFIG)", is_added),
-    NamedDifference("development", TABLE, "On [`127.0.0.1`, and not below 1024]", "public port .*",
-        lambda difference, service: difference.actual is None and "0.0.0.0" not in json.dumps(service)),
+                    "variable (TERM|CANTAL_PATH|LITHOS_NAME|LITHOS_CONFIG)", is_added),
     NamedDifference("production", TABLE, "Only domains and [the sandbox's ports]", "local port .*"),
+    NamedDifference("production", TABLE, "They run as the calling user", "status NoNewPrivs", lambda difference, _: difference.actual == "1"),
+    NamedDifference("production", TABLE, "root, or the service's user if the mount is writable", "(owner|writable|content) /uploads"),
+    NamedDifference("production", PRODUCTION_HELP, "tmpfs: has mode 1777", "(mode|writable) .*", is_tmpfs_without_mode),
+    NamedDifference("production", "docs/deploy.md", "Any other service restarts when it exits", "restarts .*", is_restart_without_policy),
 ]
+# fmt: on
 
 
 def manual_problems() -> list[str]:

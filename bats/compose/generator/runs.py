@@ -200,8 +200,14 @@ class Outcome:
 
 def summarize(output: str) -> str:
     lines = output.strip().splitlines()
-    start = next((number for number, line in enumerate(lines) if line.lower().startswith("error")), max(len(lines) - 3, 0))
+    start = next((number for number, line in enumerate(lines) if re.search("(?i)error|problem|cannot", line)), max(len(lines) - 3, 0))
     return " ".join(" ".join(lines[start:]).split())[:400]
+
+
+def invalid_outcome(run: Run, refusal: str, result: Result) -> Outcome:
+    error = run.case.typing_error
+    validation = Field("", "validation", f"{error.key}, {error.kind}" if error else "")
+    return Outcome("invalid", refusal, [Difference(run.tool.name, 0, validation, refusal, "exit code 0")] if result.returncode == 0 else [])
 
 
 class Comparer:
@@ -226,6 +232,10 @@ class Comparer:
             tool.write(files_at(case, 0))
             return tool.command("config", "--quiet").returncode == 0
 
+    def is_misread(self, case: Case) -> bool:
+        """Returns whether only Compose's parser refuses the typing error. Ours is asked first, because it is faster."""
+        return self.can_read(case) and bool(self.oracle.refusal(case)) and not self.oracle.refusal(dataclasses.replace(case, typing_error=None))
+
     def compare(self, kind: type[Development], case: Case) -> Outcome:
         refusal = self.oracle.refusal(case)
         # Without a typing error, the project follows the schema, which can be newer than Compose.
@@ -238,9 +248,7 @@ class Comparer:
             try:
                 result = run.perform(0)
                 if refusal:
-                    subject = f"{case.typing_error.key}, {case.typing_error.kind}" if case.typing_error else ""
-                    accepted = Difference(kind.name, 0, Field("", "validation", subject), refusal, "exit code 0")
-                    return Outcome("invalid", refusal, [accepted] if result.returncode == 0 else [])
+                    return invalid_outcome(run, refusal, result)
                 if not tool.is_stop(result):
                     return self.follow(run, result)
             finally:
@@ -254,6 +262,9 @@ class Comparer:
     def follow(self, run: Run, result: Result) -> Outcome:
         """Compares each step of a run whose first step has returned `result`."""
         observations, error = self.oracle.observations(run.case)
+        # Docker's daemon refuses some values that `config` accepts. It can also lack a feature, whatever the spelling.
+        if not observations and run.case.typing_error and self.oracle.observations(dataclasses.replace(run.case, typing_error=None))[0]:
+            return invalid_outcome(run, error, result)
         outcome = Outcome("ran" if observations else "unverified", error)
         for index, expected in enumerate(observations):
             if index > 0:

@@ -38,6 +38,10 @@ def require(result: Result) -> None:
         raise RuntimeError(f"{' '.join(result.args)} exited with code {result.returncode}:\n{result.stdout}")
 
 
+def has_build(document: Document) -> bool:
+    return any("build" in service for service in document["services"].values())
+
+
 class Tool:
     """One run of a case. Parallel runs have different slots, and thus their own names and ports."""
 
@@ -80,8 +84,7 @@ class Tool:
         raise NotImplementedError
 
     def up(self, document: Document) -> Result:
-        has_build = any("build" in service for service in document["services"].values())
-        return self.command("up", "-d", *["--build"] * has_build)
+        raise NotImplementedError
 
     def is_stop(self, result: Result) -> bool:
         """Returns whether a failed command has declined the project, instead of breaking while it ran."""
@@ -103,6 +106,12 @@ class Docker(Tool):
 
     def command(self, *arguments: str) -> Result:
         return execute([os.environ["COMPOSE_PLUGIN"], *arguments], self.directory)
+
+    def up(self, document: Document) -> Result:
+        # The newer Compose needs a newer buildx than Debian has. Debian's Compose builds without it.
+        if has_build(document) and (result := execute(["docker", "compose", "build"], self.directory)).returncode != 0:
+            return result
+        return self.command("up", "-d")
 
     def api(self, method: str, path: str) -> Any:
         """Costs far less than a start of Docker's client."""
@@ -133,6 +142,9 @@ class Development(Tool):
 
     def command(self, *arguments: str) -> Result:
         return self.workstation("vagga", *arguments)
+
+    def up(self, document: Document) -> Result:
+        return self.command("up", "-d", *["--build"] * has_build(document))
 
     def remove_services(self) -> None:
         self.command("down", "--remove-orphans")
