@@ -16,7 +16,7 @@ from pathlib import Path
 
 from .cases import Case, generate, mistyped_variants, vocabulary_problems
 from .differences import Difference, manual_problems
-from .runs import Comparer, Oracle, Outcome
+from .runs import Comparer, Outcome
 from .shrinking import Shrinker
 from .spelling import describe
 from .tools import Development, Production
@@ -31,7 +31,7 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("--seed", type=int, default=1, help="the seed of the first project; the others count up (1)")
     parser.add_argument("--development", type=int, default=10, metavar="COUNT", help="projects for `vagga up` (10)")
     parser.add_argument("--production", type=int, default=2, metavar="COUNT", help="projects for `vagga deploy` (2)")
-    parser.add_argument("--jobs", type=int, default=4, help="parallel projects, at most 99 (4)")
+    parser.add_argument("--jobs", type=int, default=4, help="parallel projects, at most 49 (4)")
     parser.add_argument("--cache", type=Path, metavar="DIR", help="keep the results of Docker Compose for later runs")
     parser.add_argument("--shrink", type=int, default=30, metavar="TRIALS", help="runs for shrinking each kind of difference (30)")
     parser.add_argument("--only", default="", metavar="REGEX", help="shrink only the kinds of difference that match")
@@ -99,7 +99,7 @@ def main() -> int:
         return int(bool(problems))
     found: dict[str, tuple[Case, Difference]] = {}
     with tempfile.TemporaryDirectory() as scratch:
-        comparer = Comparer(Oracle(options.cache or Path(scratch)), options.jobs)
+        comparer = Comparer(options.cache or Path(scratch))
         enough_ran = [search(comparer, name, options, found) for name in TOOLS if getattr(options, name)]
         selected = [example for kind, example in found.items() if options.shrink and re.search(options.only, kind)]
         with ThreadPoolExecutor(options.jobs) as pool:

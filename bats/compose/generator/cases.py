@@ -206,6 +206,10 @@ def complete(document: Document, release: int) -> None:
         # Compose cannot copy a file into a read-only container.
         if re.search('"(inline|from_variable)"', json.dumps(service)):
             service.pop("read_only", None)
+        # Replicas cannot share a host port or a container name.
+        if "scale" in service or "replicas" in service.get("deploy", {}):
+            service.pop("ports", None)
+            service.pop("container_name", None)
         service.setdefault("environment", {})["PROBE"] = f"slot00/{name}"
         for dependency, options in service.get("depends_on", {}).items():
             if dependency in services and options.get("condition") == "service_healthy":

@@ -80,7 +80,7 @@ NAMED = [
                     r"variable (TERM|CANTAL_PATH|VAGGA_(SUB)?COMMAND|\w*(CERT|CA_?(INFO|BUNDLE))\w*)", is_added),
     NamedDifference("development", TABLE, "On [`127.0.0.1`, and not below 1024]", "public port .*", is_loopback_port),
     NamedDifference("development", TABLE, "Ignored, except for `ulimits` and `replicas: 0`", "instances", has_replicas),
-    NamedDifference("development", TABLE, "Apply, with `ulimits` and `read_only` | Ignored", "(writable|content) (/tmp|/data|/var/.*)",
+    NamedDifference("development", TABLE, "Apply, with `ulimits` and `read_only` | Ignored", "writable .*|content (/tmp|/data|/var/.*)",
                     lambda _, service: service.get("read_only") is True),
     NamedDifference("development", DEVELOPMENT_HELP, "tmpfs: has mode 1777", "(mode|writable) .*", is_tmpfs_without_mode),
     NamedDifference("development", DEVELOPMENT_HELP, "Non-root user with a writable project mount: the user and root trade places as file owners",

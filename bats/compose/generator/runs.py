@@ -4,13 +4,12 @@ import dataclasses
 import hashlib
 import json
 import os
-import queue
 import re
 import threading
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import nullcontext
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -18,7 +17,7 @@ from .cases import Case, Document, Step, document_at
 from .differences import Difference, unnamed_differences
 from .observation import TIMEOUT_SCALE, Field, Observation, Probe, leave_files, observe_service, ready_probes
 from .spelling import SYNTAX_STYLES, files_at
-from .tools import Development, Docker, Result, Tool
+from .tools import Development, Docker, Result, Slots, Tool
 
 # A crash is repeated, because a restart policy can have a limit.
 MAX_CRASHES = 3
@@ -129,9 +128,10 @@ class Run:
 class Oracle:
     """Returns the results of Docker Compose. A cache entry depends on the project, on Compose and on the code that observes."""
 
-    def __init__(self, cache: Path) -> None:
+    def __init__(self, cache: Path, slots: Slots) -> None:
         self.cache = cache
-        self.lock = threading.Lock()
+        self.slots = slots
+        self.subnet_lock = threading.Lock()
         self.run_count = 0
         sources = (Path(__file__).with_name(name).read_bytes() for name in ("probe.c", "images.py", "observation.py"))
         with open(os.environ["COMPOSE_PLUGIN"], "rb") as compose:
@@ -139,19 +139,17 @@ class Oracle:
         cache.mkdir(parents=True, exist_ok=True)
 
     def cached(self, key: object, compute: Callable[[Docker], str]) -> str:
-        path = self.cache / hashlib.sha256(json.dumps([self.version, key]).encode()).hexdigest()
+        text = json.dumps([self.version, key])
+        path = self.cache / hashlib.sha256(text.encode()).hexdigest()
         if path.exists():
             return path.read_text()
-        # Docker has only slot 0, because projects can choose their subnets.
-        with self.lock:
-            if not path.exists():
-                docker = Docker(0)
-                try:
-                    path.with_suffix(".new").write_text(compute(docker))
-                    path.with_suffix(".new").rename(path)
-                finally:
-                    docker.remove_files()
-            return path.read_text()
+        # All slots share the subnet that a project can choose.
+        with self.slots.tool(Docker) as docker, self.subnet_lock if "172.29." in text else nullcontext():
+            result = compute(docker).replace(docker.slot, "slot00")
+        partial = path.with_suffix(f".{threading.get_native_id()}")
+        partial.write_text(result)
+        partial.rename(path)
+        return result
 
     def refusal(self, case: Case) -> str:
         """Returns the error of `docker compose config`, or an empty string."""
@@ -206,29 +204,17 @@ def summarize(output: str) -> str:
 
 def invalid_outcome(run: Run, refusal: str, result: Result) -> Outcome:
     error = run.case.typing_error
-    validation = Field("", "validation", f"{error.key}, {error.kind}" if error else "")
+    validation = Field("", "validation", error.kind if error else "")
     return Outcome("invalid", refusal, [Difference(run.tool.name, 0, validation, refusal, "exit code 0")] if result.returncode == 0 else [])
 
 
 class Comparer:
-    def __init__(self, oracle: Oracle, slot_count: int) -> None:
-        self.oracle = oracle
-        self.slots: queue.Queue[int] = queue.Queue()
-        for slot in range(1, slot_count + 1):
-            self.slots.put(slot)
-
-    @contextmanager
-    def tool(self, kind: type[Development]) -> Iterator[Development]:
-        slot = self.slots.get()
-        tool = kind(slot)
-        try:
-            yield tool
-        finally:
-            tool.remove_files()
-            self.slots.put(slot)
+    def __init__(self, cache: Path) -> None:
+        self.slots = Slots()
+        self.oracle = Oracle(cache, self.slots)
 
     def can_read(self, case: Case) -> bool:
-        with self.tool(Development) as tool:
+        with self.slots.tool(Development) as tool:
             tool.write(files_at(case, 0))
             return tool.command("config", "--quiet").returncode == 0
 
@@ -243,7 +229,7 @@ class Comparer:
             return Outcome("unverified", refusal)
         if refusal and not self.can_read(case):
             return Outcome("invalid", refusal)
-        with self.tool(kind) as tool:
+        with self.slots.tool(kind) as tool:
             run = Run(tool, case)
             try:
                 result = run.perform(0)

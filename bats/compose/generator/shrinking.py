@@ -110,7 +110,7 @@ class Shrinker:
         suspects = [part for part in parts if self.is_suspect(part)]
         unrelated = [part for part in parts if part not in suspects]
         of_other_services = [part for part in parts if part[0] == "document" and part[2] != self.difference.field.service]
-        self.minimize(parts, [unrelated, of_other_services])
+        self.minimize(parts, [parts, unrelated, of_other_services])
         for depth in (2, 4):
             parts = list(document_parts(self.case, depth))
             self.minimize(parts, [parts] if len(parts) == 1 else [])

@@ -4,14 +4,17 @@ import http.client
 import itertools
 import json
 import os
+import queue
 import re
 import shutil
 import socket
 import ssl
 import subprocess
 import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 
 from . import vocabulary
 from .cases import Document
@@ -96,9 +99,6 @@ class Tool:
     def remove_services(self) -> None:
         raise NotImplementedError
 
-    def remove_files(self) -> None:
-        shutil.rmtree(self.root)
-
 
 class Docker(Tool):
     name = "docker"
@@ -121,16 +121,20 @@ class Docker(Tool):
             connection.request(method, path)
             return json.loads(connection.getresponse().read() or "null")
 
+    def containers(self, query: str = "") -> list[Any]:
+        return [container for container in self.api("GET", f"/containers/json{query}") if self.slot in "".join(container["Names"])]
+
     def live_services(self) -> list[str]:
         """Returns the service of each container that runs or is about to restart."""
-        return sorted(container["Labels"]["com.docker.compose.service"] for container in self.api("GET", "/containers/json"))
+        return sorted(container["Labels"]["com.docker.compose.service"] for container in self.containers())
 
     def remove_services(self) -> None:
-        for container in self.api("GET", "/containers/json?all=1"):
+        """Unlike `down`, this also removes what an edit has taken out of the project."""
+        for container in self.containers("?all=1"):
             self.api("DELETE", f"/containers/{container['Id']}?force=1&v=1")
-        for volume in self.api("GET", "/volumes")["Volumes"]:
-            self.api("DELETE", f"/volumes/{volume['Name']}")
-        self.api("POST", "/networks/prune")
+        for kind, objects in (("volumes", self.api("GET", "/volumes")["Volumes"]), ("networks", self.api("GET", "/networks"))):
+            for name in (each["Name"] for each in objects if each["Name"].startswith(self.slot)):
+                self.api("DELETE", f"/{kind}/{name}")
 
 
 class Development(Tool):
@@ -190,7 +194,7 @@ class Production(Development):
         if (result := self.store_variables()) and result.returncode != 0:
             return result
         require(self.workstation("sh", "-c", "git init -q --template= && git add -A && git commit -q --allow-empty -m Release"))
-        result = self.command("deploy", "--yes")
+        result = self.command("deploy", "--yes", "--wait", f"{45 * TIMEOUT_SCALE}s")
         self.has_release |= not self.is_stop(result)
         return result
 
@@ -239,3 +243,24 @@ class Production(Development):
                 self.verwalter("apps", "remove", "--yes", self.application)
             elif self.application:
                 self.unused_applications[self.has_domain].append(self.application)
+
+
+AnyTool = TypeVar("AnyTool", bound=Tool)
+
+
+class Slots:
+    def __init__(self) -> None:
+        # Reusing the latest slot keeps Docker's images and build cache small.
+        self.free: queue.LifoQueue[int] = queue.LifoQueue()
+        for slot in range(99, 0, -1):
+            self.free.put(slot)
+
+    @contextmanager
+    def tool(self, kind: type[AnyTool]) -> Iterator[AnyTool]:
+        slot = self.free.get()
+        tool = kind(slot)
+        try:
+            yield tool
+        finally:
+            shutil.rmtree(tool.root)
+            self.free.put(slot)
