@@ -31,7 +31,7 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("--seed", type=int, default=1, help="the seed of the first project; the others count up (1)")
     parser.add_argument("--development", type=int, default=10, metavar="COUNT", help="projects for `vagga up` (10)")
     parser.add_argument("--production", type=int, default=2, metavar="COUNT", help="projects for `vagga deploy` (2)")
-    parser.add_argument("--jobs", type=int, default=4, help="parallel projects, at most 49 (4)")
+    parser.add_argument("--jobs", type=int, default=4, help="parallel projects, at most 12 (4)")
     parser.add_argument("--cache", type=Path, metavar="DIR", help="keep the results of Docker Compose for later runs")
     parser.add_argument("--shrink", type=int, default=30, metavar="TRIALS", help="runs for shrinking each kind of difference (30)")
     parser.add_argument("--only", default="", metavar="REGEX", help="shrink only the kinds of difference that match")
@@ -105,7 +105,7 @@ def main() -> int:
         with ThreadPoolExecutor(options.jobs) as pool:
             for report in pool.map(lambda example: shrink(comparer, example[0], example[1], options.shrink), selected):
                 print(report, end="")
-    print(f"{len(found)} kinds of unnamed difference")
+    print(f"{len(found)} kinds of unnamed difference", *sorted(found), sep="\n  ")
     return int(bool(found) or not all(enough_ran))
 
 

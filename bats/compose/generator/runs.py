@@ -118,11 +118,8 @@ class Run:
 
     def close(self) -> None:
         self.tool.remove_services()
-        if any(not self.instances() for _ in poll(120 * TIMEOUT_SCALE)):
-            for probe in self.probes.values():
-                probe.descriptors.close()
-        else:
-            raise RuntimeError(f"cannot stop the services in {self.tool.directory}")
+        for probe in self.probes.values():
+            probe.descriptors.close()
 
 
 class Oracle:
@@ -189,7 +186,7 @@ class Oracle:
 
 @dataclass
 class Outcome:
-    """`verdict` is ran, stopped, invalid (Compose refuses the project) or unverified (Compose cannot run it here)."""
+    """`verdict` is ran, stopped, invalid (Compose refuses the project), unverified (Compose cannot run it here) or broken."""
 
     verdict: str
     reason: str = ""
@@ -223,6 +220,13 @@ class Comparer:
         return self.can_read(case) and bool(self.oracle.refusal(case)) and not self.oracle.refusal(dataclasses.replace(case, typing_error=None))
 
     def compare(self, kind: type[Development], case: Case) -> Outcome:
+        try:
+            return self.run_case(kind, case)
+        except (OSError, RuntimeError) as error:
+            # The other cases of a long run continue, and the run fails at its end.
+            return Outcome("broken", "", [Difference(kind.name, 0, Field("", "test error"), None, str(error))])
+
+    def run_case(self, kind: type[Development], case: Case) -> Outcome:
         refusal = self.oracle.refusal(case)
         # Without a typing error, the project follows the schema, which can be newer than Compose.
         if not case.typing_error and re.search("additional propert", refusal):

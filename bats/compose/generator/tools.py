@@ -4,7 +4,6 @@ import http.client
 import itertools
 import json
 import os
-import queue
 import re
 import shutil
 import socket
@@ -18,7 +17,7 @@ from typing import Any, TypeVar
 
 from . import vocabulary
 from .cases import Document
-from .observation import TIMEOUT_SCALE, Observation, client_socket, identity, observe_ports, public_field
+from .observation import TIMEOUT_SCALE, Observation, client_socket, identity, observe_ports, public_field, ready_probes
 
 CLUSTER = Path(os.environ.get("CLUSTER", "."))
 HOST_ADDRESS = "203.0.113.2"
@@ -151,19 +150,50 @@ class Development(Tool):
         return self.command("up", "-d", *["--build"] * has_build(document))
 
     def remove_services(self) -> None:
-        self.command("down", "--remove-orphans")
+        result = self.command("down", "--remove-orphans")
+        if ready_probes(self.slot):
+            raise RuntimeError(f"services are running after `vagga down`:\n{result.stdout}")
+
+
+class Applications:
+    """Gives each case a new application. Applying the cluster's configuration takes seconds, so one change serves many cases."""
+
+    BATCH_SIZE = 5
+
+    def __init__(self) -> None:
+        self.lock = threading.Lock()
+        self.numbers = itertools.count()
+        # The key tells whether the applications have a domain.
+        self.unused: dict[bool, list[str]] = {False: [], True: []}
+        self.retired: list[str] = []
+
+    def take(self, has_domain: bool) -> str:
+        with self.lock:
+            if not self.unused[has_domain]:
+                self.refill()
+            return self.unused[has_domain].pop()
+
+    def refill(self) -> None:
+        verwalter = [str(CLUSTER / "workstation/run"), "verwalter"]
+        for has_domain, names in self.unused.items():
+            while len(names) < self.BATCH_SIZE:
+                name = f"app{os.getpid()}-{next(self.numbers)}"
+                require(execute([*verwalter, "new", name, "--no-apply", *["--domain", f"{name}.example.com"] * has_domain], CLUSTER / "home"))
+                names.append(name)
+        while self.retired:
+            (CLUSTER / f"home/cluster/sandboxes/{self.retired.pop()}.yaml").unlink()
+        result = execute([*verwalter, "apply"], CLUSTER / "home")
+        # Exit code 11 reports the broken release of a parallel case, after the change was installed.
+        if result.returncode != 11:
+            require(result)
 
 
 class Production(Development):
-    """Each case gets a new application. One that has no release yet serves the next case too."""
-
     name = "production"
     launcher = "run"
     public_address = SERVER_ADDRESS
     settle_seconds = 6 * TIMEOUT_SCALE
-    cluster_lock = threading.Lock()
-    numbers = itertools.count()
-    unused_applications: dict[bool, list[str]] = {False: [], True: []}
+    applications = Applications()
 
     def __init__(self, slot: int) -> None:
         super().__init__(slot)
@@ -172,24 +202,13 @@ class Production(Development):
         self.has_release = False
         self.stored_variables = ""
 
-    def verwalter(self, *arguments: str) -> None:
-        require(self.workstation("env", "-C", str(CLUSTER / "home"), "verwalter", *arguments))
-
-    def create_application(self) -> None:
-        with self.cluster_lock:
-            if unused := self.unused_applications[self.has_domain]:
-                self.application = unused.pop()
-                return
-            self.application = f"app{os.getpid()}-{next(self.numbers)}"
-            self.verwalter("new", self.application, *["--domain", f"{self.application}.example.com"] * self.has_domain)
-
     def command(self, *arguments: str) -> Result:
         return self.workstation("vagga", arguments[0], "--on", self.application, *arguments[1:])
 
     def up(self, document: Document) -> Result:
         if not self.application:
             self.has_domain = any("ports" in service for service in document["services"].values())
-            self.create_application()
+            self.application = self.applications.take(self.has_domain)
         self.write_deploy_file()
         if (result := self.store_variables()) and result.returncode != 0:
             return result
@@ -238,11 +257,12 @@ class Production(Development):
             return None
 
     def remove_services(self) -> None:
-        with self.cluster_lock:
-            if self.has_release:
-                self.verwalter("apps", "remove", "--yes", self.application)
-            elif self.application:
-                self.unused_applications[self.has_domain].append(self.application)
+        """The services keep running until the next batch of applications."""
+        if self.has_release:
+            self.applications.retired.append(self.application)
+        elif self.application:
+            with self.applications.lock:
+                self.applications.unused[self.has_domain].append(self.application)
 
 
 AnyTool = TypeVar("AnyTool", bound=Tool)
@@ -250,17 +270,20 @@ AnyTool = TypeVar("AnyTool", bound=Tool)
 
 class Slots:
     def __init__(self) -> None:
-        # Reusing the latest slot keeps Docker's images and build cache small.
-        self.free: queue.LifoQueue[int] = queue.LifoQueue()
-        for slot in range(99, 0, -1):
-            self.free.put(slot)
+        self.lock = threading.Lock()
+        self.taken: set[int] = set()
+        self.production_slots = itertools.cycle(range(40, 100))
 
     @contextmanager
     def tool(self, kind: type[AnyTool]) -> Iterator[AnyTool]:
-        slot = self.free.get()
+        with self.lock:
+            # The services of a finished production run stay for a while, so those slots rotate.
+            numbers = self.production_slots if kind is Production else range(1, 40)
+            slot = next(slot for slot in numbers if slot not in self.taken and not ready_probes(f"slot{slot:02}"))
+            self.taken.add(slot)
         tool = kind(slot)
         try:
             yield tool
         finally:
             shutil.rmtree(tool.root)
-            self.free.put(slot)
+            self.taken.remove(slot)
