@@ -180,9 +180,12 @@ class Applications:
                 name = f"app{os.getpid()}-{next(self.numbers)}"
                 require(execute([*verwalter, "new", name, "--no-apply", *["--domain", f"{name}.example.com"] * has_domain], CLUSTER / "home"))
                 names.append(name)
+        command = [*verwalter, "deploy", "--configuration", "cluster", "--to", "alpha", "--key", ".config/verwalter/owner"]
         while self.retired:
-            (CLUSTER / f"home/cluster/sandboxes/{self.retired.pop()}.yaml").unlink()
-        result = execute([*verwalter, "apply"], CLUSTER / "home")
+            name = self.retired.pop()
+            (CLUSTER / f"home/cluster/sandboxes/{name}.yaml").unlink()
+            command += ["--remove", name]
+        result = execute(command, CLUSTER / "home")
         # Exit code 11 reports the broken release of a parallel case, after the change was installed.
         if result.returncode != 11:
             require(result)
