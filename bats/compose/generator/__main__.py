@@ -11,7 +11,7 @@ import re
 import sys
 import tempfile
 from collections import Counter
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, as_completed
 from pathlib import Path
 
 from .cases import Case, generate, mistyped_variants, vocabulary_problems
@@ -103,8 +103,8 @@ def main() -> int:
         enough_ran = [search(comparer, name, options, found) for name in TOOLS if getattr(options, name)]
         selected = [example for kind, example in found.items() if options.shrink and re.search(options.only, kind)]
         with ThreadPoolExecutor(options.jobs) as pool:
-            for report in pool.map(lambda example: shrink(comparer, example[0], example[1], options.shrink), selected):
-                print(report, end="")
+            for report in as_completed([pool.submit(shrink, comparer, case, difference, options.shrink) for case, difference in selected]):
+                print(report.result(), end="")
     print(f"{len(found)} kinds of unnamed difference", *sorted(found), sep="\n  ")
     return int(bool(found) or not all(enough_ran))
 

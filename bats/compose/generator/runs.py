@@ -143,6 +143,9 @@ class Oracle:
         # All slots share the subnet that a project can choose.
         with self.slots.tool(Docker) as docker, self.subnet_lock if "172.29." in text else nullcontext():
             result = compute(docker).replace(docker.slot, "slot00")
+        # A timeout can depend on the load of the host.
+        if re.search("error: timed out|has no probe|the probe of", result):
+            return result
         partial = path.with_suffix(f".{threading.get_native_id()}")
         partial.write_text(result)
         partial.rename(path)
