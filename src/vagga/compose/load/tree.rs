@@ -92,12 +92,15 @@ impl ComposeInterpolator<'_> {
 /// Keys whose sequences are replaced, not appended to, when files are merged.
 const REPLACED_KEYS: [&str; 3] = ["command", "entrypoint", "test"];
 /// Keys that accept either a mapping or a sequence of `NAME=VALUE` strings.
-const PAIR_KEYS: [&str; 5] = [
+const PAIR_KEYS: [&str; 8] = [
     "additional_contexts",
+    "annotations",
     "environment",
     "args",
     "labels",
     "extra_hosts",
+    "ssh",
+    "sysctls",
 ];
 
 impl ComposeYamlNode {
@@ -241,10 +244,22 @@ impl ComposeYamlNode {
         ConfigImportWarning::new(&self.location, text)
     }
 
-    /// Returns `true` for the scalars `true`, `yes` and `on`, ignoring case.
+    /// Returns the boolean that Compose reads from this scalar.
+    pub fn boolean(&self) -> Option<bool> {
+        match self.text()?.to_ascii_lowercase().as_str() {
+            "true" | "y" | "yes" | "on" => Some(true),
+            "false" | "n" | "no" | "off" => Some(false),
+            _ => None,
+        }
+    }
+
     pub fn is_true(&self) -> bool {
-        self.text()
-            .is_some_and(|text| ["true", "yes", "on"].contains(&text.to_ascii_lowercase().as_str()))
+        self.boolean() == Some(true)
+    }
+
+    /// Returns whether this value has `required: false`.
+    pub fn is_optional(&self) -> bool {
+        self.get("required").and_then(ComposeYamlNode::boolean) == Some(false)
     }
 
     /// Returns the name, value and node of each entry, which may be written as `NAME: VALUE`, `[NAME=VALUE]`
@@ -305,7 +320,9 @@ impl ComposeYamlNode {
             ("build", ComposeYamlValue::Text(_)) => {
                 ComposeYamlValue::Map(vec![("context".into(), self.clone())])
             }
-            ("env_file" | "tmpfs", ComposeYamlValue::Text(_)) => ComposeYamlValue::List(vec![self.clone()]),
+            ("dns" | "dns_search" | "env_file" | "label_file" | "tmpfs", ComposeYamlValue::Text(_)) => {
+                ComposeYamlValue::List(vec![self.clone()])
+            }
             (_, ComposeYamlValue::List(items))
                 if PAIR_KEYS.contains(&key) || ["depends_on", "networks"].contains(&key) =>
             {
@@ -366,10 +383,11 @@ fn merge_key(key: &str, item: &ComposeYamlNode) -> Option<String> {
 
 fn as_map(items: &[ComposeYamlNode]) -> ComposeYamlValue {
     let entry = |item: &ComposeYamlNode| {
-        let text = item.text().unwrap_or_default();
-        let (name, value) = match text.split_once('=') {
-            Some((name, value)) => (name, ComposeYamlValue::Text(value.into())),
-            None => (text, ComposeYamlValue::Null),
+        let (name, value) = match item.text().map(|text| (text, text.split_once('='))) {
+            Some((_, Some((name, value)))) => (name, ComposeYamlValue::Text(value.into())),
+            Some((name, None)) => (name, ComposeYamlValue::Null),
+            // The check of the merged files refuses this item.
+            None => ("", item.value.clone()),
         };
         (
             name.to_string(),

@@ -1,7 +1,21 @@
 //! The settings of a Compose service that its `ServiceSpec` lacks, and their consequences.
 
-use super::keys::RefusedSetting;
 use crate::{Checked, ConfigImportWarning};
+
+/// A setting that production does not support.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RefusedSetting {
+    /// A key such as `cap_add`, or an option such as `build.no_cache`.
+    pub key: String,
+    /// One of the key's values, such as `NET_ADMIN`, or the volume that has the option.
+    pub value: Option<String>,
+    pub location: String,
+    /// Describes the release without the setting.
+    pub consequence: &'static str,
+    pub fix: &'static str,
+    /// Whether the difference can lose data or give somebody access.
+    pub is_harmful: bool,
+}
 
 #[derive(Debug, Default)]
 pub struct ServiceDifferences {

@@ -53,7 +53,7 @@ impl ServiceEnvironment {
             Some(EnvFileUse {
                 path: env_file_path(entry)?,
                 location: entry.location.to_string(),
-                is_required: entry.get_text("required") != Some("false"),
+                is_required: !entry.is_optional(),
             })
         });
         let mut unread_files = Vec::new();
@@ -195,7 +195,7 @@ fn read_env_file(
         Some((Ok(None), path)) if variables.context.host.is_private(&path) => {
             return Some((path, String::new()));
         }
-        Some((Ok(None), _)) if file.get_text("required") == Some("false") => return None,
+        Some((Ok(None), _)) if file.is_optional() => return None,
         Some((Ok(None), path)) => match find_template(project, &path) {
             Some(example) => format!("{path} does not exist; run `cp {example} {path}`"),
             None => format!("{path} does not exist; create it"),

@@ -1,126 +1,259 @@
-//! Finds the keys of a Compose service that have no effect in development or in production.
+//! Finds the settings of a Compose service that [`super::key_table`] does not honour.
 
-use super::build::{ImageSource, image_source};
-use super::differences::ServiceDifferences;
-use super::known_keys::SUPPORTED_SERVICE_KEYS;
-use super::{ModelSource, development_keys, ignored_keys, mounts, privileges};
-use crate::load::tree::{ComposeYamlNode, ComposeYamlValue, string_list};
+use vagga_base::image_name::OciPlatform;
 
-/// Keys and options that only production reads. `declarations` in the planner checks the access rules in labels.
-const PRODUCTION_KEYS: [&str; 5] = ["build.pull", "cpus", "labels", "mem_limit", "pids_limit"];
+use super::build::{ImageSource, default_platform, image_source};
+use super::differences::{RefusedSetting, ServiceDifferences};
+use super::key_schema::{Effect, KeyRow, Shape, keys_of};
+use super::key_table::{CONFIG, NETWORK, SECRET, SERVICE, VOLUME};
+use super::secrets::definition_name;
+use super::{ModelSource, mounts, privileges};
+use crate::load::paths::project_relative;
+use crate::load::tree::{ComposeYamlNode, string_list};
 
-/// The beginnings of the unsupported keys and options that change neither data nor access. All others stop a
-/// deployment.
-#[rustfmt::skip]
-const HARMLESS_PREFIXES: &[&str] = &[
-    // Metadata and output
-    "annotations", "attach", "logging", "build.cache_", "build.labels", "build.platforms", "build.tags",
-    // Tuning and scheduling
-    "blkio_config", "cpu", "mem", "oom_", "deploy.", "depends_on.", "pull_", "build.shm_size", "build.ulimits",
-    // Details of objects that production provides in its own way
-    "configs.", "secrets.", "volumes.bind.", "volumes.tmpfs.", "networks.driver", "networks.enable_", "networks.ipam",
-];
+/// The logging drivers that only store the output on the host.
+const LOCAL_LOG_DRIVERS: [&str; 4] = ["", "journald", "json-file", "local"];
 
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct RefusedSetting {
-    /// A key such as `cap_add`, or an option such as `build.no_cache`.
-    pub key: String,
-    /// One of the key's values, such as `NET_ADMIN`, or the volume that has the option.
-    pub value: Option<String>,
-    pub location: String,
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    Development,
+    Production,
 }
 
-/// Adds the unsupported keys and options of the service `item` to `differences`.
+/// A key that is not honoured, with a value that is not its default.
+struct Setting<'a> {
+    /// The path without the names that the user chooses, such as `networks.ipv4_address`.
+    key: String,
+    row: &'static KeyRow,
+    effect: Effect,
+    value: &'a ComposeYamlNode,
+    /// The volume, network, secret or config that the key belongs to.
+    subject: &'a str,
+}
+
+impl Setting<'_> {
+    /// Returns the key of the entry that accepts the setting, and its value if that is not the setting's own.
+    /// Users have stored these entries, so their names must stay.
+    fn entry(&self) -> (&str, Option<&str>) {
+        let subject = Some(self.subject);
+        match self.key.as_str() {
+            "deploy.resources.reservations.devices" => ("devices", None),
+            "logging" => ("logging", self.value.get_text("driver")),
+            "volumes.external" => ("external", subject),
+            "volumes.driver_opts" => ("driver_opts", subject),
+            "volumes.volume.subpath" => ("subpath", subject),
+            "secrets.gid" | "secrets.mode" | "secrets.uid" => ("secrets.mode", subject),
+            "configs.gid" | "configs.mode" | "configs.uid" => ("configs.mode", subject),
+            key => (key, None),
+        }
+    }
+}
+
+/// Compares the service `item` with the table for one stage.
+struct SettingFinder<'a> {
+    source: &'a ModelSource<'a>,
+    item: &'a ComposeYamlNode,
+    stage: Stage,
+}
+
+impl<'a> SettingFinder<'a> {
+    /// Returns the settings of the service, and those of the top-level definitions that it uses.
+    fn settings(&self) -> Vec<Setting<'a>> {
+        let mut found = Vec::new();
+        self.collect(SERVICE, self.item, "", "", &mut found);
+        for (section, shape) in [
+            ("networks", NETWORK),
+            ("volumes", VOLUME),
+            ("secrets", SECRET),
+            ("configs", CONFIG),
+        ] {
+            for name in used_names(self.item, section) {
+                if let Some(definition) = self.definition(section, name) {
+                    self.collect(shape, definition, &format!("{section}."), name, &mut found);
+                }
+            }
+        }
+        found
+    }
+
+    fn definition(&self, section: &str, name: &str) -> Option<&'a ComposeYamlNode> {
+        self.source.document.get(section)?.get(name)
+    }
+
+    fn collect(
+        &self,
+        shape: Shape,
+        node: &'a ComposeYamlNode,
+        prefix: &str,
+        subject: &'a str,
+        found: &mut Vec<Setting<'a>>,
+    ) {
+        match shape.select(node) {
+            Some(Shape::List(shape)) => {
+                for item in node.list() {
+                    self.collect(*shape, item, prefix, definition_name(item), found);
+                }
+            }
+            Some(Shape::Names(shape)) => {
+                for (name, value) in node.entries() {
+                    self.collect(*shape, value, prefix, name, found);
+                }
+            }
+            Some(Shape::Keys(groups)) => {
+                for (name, value) in node.entries() {
+                    let Some((_, row)) = keys_of(groups).find(|(known, _)| known == name) else {
+                        continue;
+                    };
+                    let key = format!("{prefix}{name}");
+                    let effect = match self.stage {
+                        Stage::Development => row.development,
+                        Stage::Production => row.production,
+                    };
+                    if effect == Effect::Honoured {
+                        self.collect(row.shape, value, &format!("{key}."), subject, found);
+                    } else if !row.is_default(value) {
+                        found.push(Setting {
+                            key,
+                            row,
+                            effect,
+                            value,
+                            subject,
+                        });
+                    }
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Returns the items of the setting's list, or its single value, for which the user must accept a difference.
+    fn refused_values(&self, setting: &Setting<'a>) -> Vec<&'a ComposeYamlNode> {
+        let mut values = setting.value.list();
+        values.retain(|value| setting.effect == Effect::Stops && self.makes_difference(setting, value));
+        values
+    }
+
+    fn makes_difference(&self, setting: &Setting, value: &ComposeYamlNode) -> bool {
+        let text = value.text().unwrap_or_default();
+        let is_development = self.stage == Stage::Development;
+        let is_host = |platform: &str| platform.starts_with(&OciPlatform::host().to_string());
+        let definition = |section| self.definition(section, setting.subject);
+        match setting.entry().0 {
+            "cap_add" => !privileges::is_available_capability(text),
+            // Development applies none of the profiles that these values turn off. lithos always sets the flag.
+            "security_opt" => {
+                let is_unconfined = text.ends_with("unconfined") || text.ends_with("disable");
+                !(text.starts_with("no-new-privileges") || is_development && is_unconfined)
+            }
+            "platform" => self.item.get("build").is_some() && !is_host(text),
+            "build.platforms" => !string_list(Some(setting.value)).iter().any(|text| is_host(text)),
+            "dns" | "dns_opt" | "dns_search" | "extra_hosts" => {
+                self.item.get_text("network_mode") == Some("host")
+            }
+            // With `never`, Docker would use a local image. The registry's image of that name may be a stranger's.
+            "pull_policy" => {
+                let source = image_source(self.source, "", self.item);
+                (is_development || text == "never") && matches!(source, Ok(ImageSource::Registry(_)))
+            }
+            "logging" => !LOCAL_LOG_DRIVERS.contains(&value.get_text("driver").unwrap_or_default()),
+            "tmpfs" => text.split([':', ',']).skip(1).any(restricts_tmpfs),
+            "driver_opts" => definition("volumes").and_then(mounts::project_device).is_none(),
+            // Compose too ignores the owner and mode of a secret or config that has a `file`.
+            "secrets.mode" => definition("secrets").is_some_and(|secret| secret.get("file").is_none()),
+            "configs.mode" => definition("configs").is_some_and(|config| config.get("file").is_none()),
+            _ => true,
+        }
+    }
+}
+
+fn restricts_tmpfs(option: &str) -> bool {
+    match option.split_once('=') {
+        Some(("uid" | "gid", id)) => id != "0",
+        Some(("mode", mode)) => mode.trim_start_matches('0') != "1777",
+        _ => ["noexec", "ro"].contains(&option),
+    }
+}
+
+/// Returns the names of the top-level definitions in `section` that the service `item` may use.
+fn used_names<'a>(item: &'a ComposeYamlNode, section: &str) -> Vec<&'a str> {
+    match item.get_entries(section) {
+        [] if section == "networks" && item.get_list(section).is_empty() => vec!["default"],
+        [] => item
+            .get_list(section)
+            .into_iter()
+            .filter_map(|entry| definition_name(entry).split(':').next())
+            .collect(),
+        entries => entries.iter().map(|(name, _)| name.as_str()).collect(),
+    }
+}
+
+/// Adds the settings of the service `item` that development or production lacks to `differences`.
 pub(super) fn find_unsupported(
     source: &ModelSource,
     item: &ComposeYamlNode,
     differences: &mut ServiceDifferences,
 ) {
-    let options = ignored_keys::find(source, item);
-    differences
-        .development
-        .extend(development_keys::notes(source, item, &options));
-    differences.refused_in_production = refused_settings(source, item, &options);
-}
-
-/// `options` are the ignored options of the service `item`.
-fn refused_settings(
-    source: &ModelSource,
-    item: &ComposeYamlNode,
-    options: &[(String, &ComposeYamlNode)],
-) -> Vec<RefusedSetting> {
-    let mut refused = Vec::new();
-    let mut refuse = |key: &str, value: Option<&str>, location: &str| {
-        refused.push(RefusedSetting {
-            key: key.into(),
-            value: value.map(String::from),
-            location: location.into(),
-        })
-    };
-    let settings = item.entries().iter().map(|(key, node)| (key, node));
-    let settings = settings.chain(options.iter().map(|(key, node)| (key, *node)));
-    for (key, node) in settings.filter(|(key, node)| is_refused(key, node)) {
-        for (name, _) in node.entries() {
-            refuse(key, Some(name), &node.location);
-        }
-        for value in node.list().into_iter().filter(|_| node.entries().is_empty()) {
-            let hook = value
-                .get("command")
-                .map(|command| string_list(Some(command)).join(" "));
-            // lithos always sets this flag.
-            if !(key == "security_opt" && mentions(value, "no-new-privileges")) {
-                refuse(
-                    key,
-                    value.text().filter(|_| !value.is_true()).or(hook.as_deref()),
-                    &value.location,
-                );
+    let finder = |stage| SettingFinder { source, item, stage };
+    add_development_notes(&finder(Stage::Development), differences);
+    add_refused_settings(&finder(Stage::Production), differences);
+    if let (Some(build), Some(platform)) = (item.get("build"), default_platform(source, item)) {
+        let text = format!("DOCKER_DEFAULT_PLATFORM: the image is built for this host instead of {platform}");
+        let note = build.warning(text).unsupported("platform", None);
+        differences.development.push(note);
+    }
+    for kind in ["secrets", "configs"] {
+        for entry in item.get_list(kind) {
+            let definition = source
+                .document
+                .get(kind)
+                .and_then(|all| all.get(definition_name(entry)));
+            if let Some(file) = definition.and_then(|definition| definition.get_text("file"))
+                && project_relative(file).is_some_and(|path| !source.root.exists(path))
+            {
+                let note = entry.warning(format!("{kind}: the file {file} does not exist; create it"));
+                differences.development.push(note.for_dropped_value());
             }
         }
     }
-    for entry in item.get_list("volumes") {
-        let volume = entry.text().or(entry.get_text("source"));
-        for (key, node) in mounts::unsupported_options(source, entry) {
-            refuse(
-                key,
-                volume.and_then(|text| text.split(':').next()),
-                &node.location,
-            );
+}
+
+fn add_development_notes(finder: &SettingFinder, differences: &mut ServiceDifferences) {
+    for setting in finder.settings() {
+        let key = &setting.key;
+        if setting.effect == Effect::Differs {
+            let note = setting
+                .value
+                .warning(format!("{key} has no effect in development"));
+            differences.development.push(note.harmless());
+        } else if !finder.refused_values(&setting).is_empty() {
+            let text = format!("{key} is not supported: {}", setting.row.consequence);
+            let (key, value) = setting.entry();
+            let note = setting.value.warning(text).unsupported(key, value);
+            differences.development.push(note);
         }
     }
-    if let Some(devices) = item.get_nested("deploy.resources.reservations.devices") {
-        refuse("devices", None, &devices.location);
-    }
-    let is_built = || matches!(image_source(source, "", item), Ok(ImageSource::BuildOf(_)));
-    // Docker would use a local image. The registry's image of that name may be a stranger's.
-    if item.get_text("pull_policy") == Some("never") && !is_built() {
-        refuse("pull_policy", Some("never"), &item.location);
-    }
-    refused
 }
 
-pub(super) fn is_supported(key: &str) -> bool {
-    SUPPORTED_SERVICE_KEYS.split_whitespace().any(|name| name == key) || key.starts_with("x-")
-}
-
-fn is_refused(key: &str, value: &ComposeYamlNode) -> bool {
-    match key {
-        "network_mode" => !matches!(value.text(), None | Some("bridge" | "default" | "none")),
-        _ if is_supported(key) || privileges::is_supported(key, value) || PRODUCTION_KEYS.contains(&key) => {
-            false
+fn add_refused_settings(finder: &SettingFinder, differences: &mut ServiceDifferences) {
+    for setting in finder.settings() {
+        let (key, subject) = setting.entry();
+        for node in finder.refused_values(&setting) {
+            let is_whole_mapping = std::ptr::eq(node, setting.value) && node.text().is_none();
+            let values = match (subject, node.get("command")) {
+                (Some(subject), _) => vec![Some(subject.into())],
+                _ if is_whole_mapping => node.pairs().into_iter().map(|(name, ..)| Some(name)).collect(),
+                (_, Some(hook)) => vec![Some(string_list(Some(hook)).join(" "))],
+                _ => vec![node.text().filter(|_| !node.is_true()).map(String::from)],
+            };
+            let refused = values.into_iter().map(|value| RefusedSetting {
+                key: key.into(),
+                value,
+                location: node.location.to_string(),
+                consequence: setting.row.consequence,
+                fix: "Change the service so that it works without that key.",
+                is_harmful: setting.row.is_harmful,
+            });
+            differences.refused_in_production.extend(refused);
         }
-        _ if HARMLESS_PREFIXES.iter().any(|prefix| key.starts_with(prefix)) => false,
-        _ => !matches!(value.text(), Some("" | "false" | "default" | "private")),
-    }
-}
-
-/// Returns whether any key or scalar in `node` contains `pattern`.
-pub(super) fn mentions(node: &ComposeYamlNode, pattern: &str) -> bool {
-    match &node.value {
-        ComposeYamlValue::Null => false,
-        ComposeYamlValue::Text(text) => text.contains(pattern),
-        ComposeYamlValue::List(items) => items.iter().any(|item| mentions(item, pattern)),
-        ComposeYamlValue::Map(entries) => entries
-            .iter()
-            .any(|(key, item)| key.contains(pattern) || mentions(item, pattern)),
     }
 }

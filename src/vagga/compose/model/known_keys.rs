@@ -1,129 +1,106 @@
-//! The keys of the Compose specification. Any other key is an error, because it is usually misspelled or misplaced.
+//! Refuses the files that Docker Compose refuses. An unknown key is usually misspelled or misplaced, and a value of the
+//! wrong kind usually lacks its quotes.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use common::config::suggest;
 
-use super::ComposeService;
+use super::key_schema::{Shape, keys_of};
 use super::mounts::MountKind;
-use crate::load::paths::DEFAULT_CONTEXT_KEY;
-use crate::load::tree::ComposeYamlNode;
+use super::{ComposeService, key_table, spec};
+use crate::load::tree::{ComposeYamlNode, ComposeYamlValue};
 
-const SERVICE_PATH: &str = "services.*";
-
-/// The keys of a service that vagga reads, or does not need.
-pub(super) const SUPPORTED_SERVICE_KEYS: &str = "annotations attach build command configs container_name depends_on deploy develop dns dns_opt dns_search \
-     entrypoint env_file environment expose extends extra_hosts healthcheck hostname image init links \
-     network_mode networks platform ports profiles pull_policy read_only restart scale secrets shm_size \
-     stdin_open stop_grace_period stop_signal tmpfs tty ulimits umask user volumes working_dir";
-
-/// [`super::keys`] reports these keys of a service, unless it finds their value supported.
-const OTHER_SERVICE_KEYS: &str = "blkio_config cap_add cap_drop cgroup cgroup_parent cpu_count cpu_percent cpu_period cpu_quota \
-     cpu_rt_period cpu_rt_runtime cpu_shares cpus cpuset credential_spec device_cgroup_rules devices \
-     domainname external_links gpus group_add ipc isolation label_file labels logging mac_address mem_limit \
-     mem_reservation mem_swappiness memswap_limit models oom_kill_disable oom_score_adj pid pids_limit \
-     post_start pre_start pre_stop privileged provider pull_refresh_after runtime security_opt storage_opt \
-     sysctls use_api_socket userns_mode uts volumes_from";
-
-/// The keys of each mapping, by its path. `*` stands for a name that the user chooses, and a list has the path of its
-/// elements. A mapping that is not listed can have any keys.
-const KEYS_BY_PATH: &[(&str, &str)] = &[
-    (
-        "",
-        "configs include models name networks secrets services version volumes",
-    ),
-    (SERVICE_PATH, OTHER_SERVICE_KEYS),
-    (
-        "services.*.build",
-        "additional_contexts args cache_from cache_to context dockerfile dockerfile_inline entitlements extra_hosts \
-         isolation labels network no_cache no_cache_filter platforms privileged provenance pull sbom secrets shm_size \
-         ssh tags target ulimits",
-    ),
-    ("services.*.configs", "gid mode source target uid"),
-    ("services.*.depends_on.*", "condition required restart"),
-    (
-        "services.*.deploy",
-        "endpoint_mode labels mode placement replicas resources restart_policy rollback_config update_config",
-    ),
-    ("services.*.deploy.resources", "limits reservations"),
-    ("services.*.deploy.resources.limits", "cpus memory pids"),
-    (
-        "services.*.deploy.restart_policy",
-        "condition delay max_attempts window",
-    ),
-    ("services.*.env_file", "format path required"),
-    (
-        "services.*.healthcheck",
-        "disable interval retries start_interval start_period test timeout",
-    ),
-    (
-        "services.*.networks.*",
-        "aliases driver_opts gw_priority interface_name ipv4_address ipv6_address link_local_ips mac_address priority",
-    ),
-    (
-        "services.*.ports",
-        "app_protocol host_ip mode name protocol published target",
-    ),
-    ("services.*.secrets", "gid mode source target uid"),
-    (
-        "services.*.volumes",
-        "bind consistency image read_only source target tmpfs type volume",
-    ),
-    ("services.*.volumes.volume", "labels nocopy subpath"),
-    (
-        "configs.*",
-        "content environment external file labels name template_driver",
-    ),
-    (
-        "networks.*",
-        "attachable driver driver_opts enable_ipv4 enable_ipv6 external internal ipam labels name",
-    ),
-    (
-        "secrets.*",
-        "driver driver_opts environment external file labels name template_driver",
-    ),
-    ("volumes.*", "driver driver_opts external labels name"),
-];
-
-/// Fails with a line for each unknown key or undefined network of the merged Compose files.
+/// Fails with a line for each unknown key, unfit value or undefined network of the merged Compose files.
 pub(super) fn check(document: &ComposeYamlNode) -> Result<(), String> {
     let mut lines = Vec::new();
-    for (path, keys) in KEYS_BY_PATH {
-        let supported = if *path == SERVICE_PATH {
-            SUPPORTED_SERVICE_KEYS
-        } else {
-            ""
-        };
-        let known = || supported.split_whitespace().chain(keys.split_whitespace());
-        for (key, value) in mappings_at(document, path)
-            .into_iter()
-            .flat_map(ComposeYamlNode::entries)
-        {
-            if key.starts_with("x-") || key == DEFAULT_CONTEXT_KEY || known().any(|name| name == key) {
-                continue;
-            }
-            let hint = match suggest::closest(key, known()) {
-                Some(suggestion) => format!("did you mean {suggestion:?}?"),
-                None => "check its spelling and indentation, or start an extension's name with \"x-\"".into(),
-            };
-            lines.push(format!("{}: unknown key {key:?}; {hint}", value.location));
-        }
-    }
-    for service in mappings_at(document, SERVICE_PATH) {
+    check_value(key_table::PROJECT, "", document, &mut lines);
+    let networks = document.get_entries("networks");
+    for (_, service) in document.get_entries("services") {
         for (name, _, entry) in service.get_pairs("networks") {
-            if name != "default"
-                && document
-                    .get_entries("networks")
-                    .iter()
-                    .all(|(key, _)| *key != name)
-            {
+            if name != "default" && networks.iter().all(|(key, _)| *key != name) {
                 let location = &entry.location;
                 lines.push(format!("{location}: undefined network {name:?}; correct it, or add it to the top-level `networks`"));
             }
         }
     }
     fail_with(lines)
+}
+
+/// Adds a line for each problem at or below `node`, which is the value of `key` or one of its items.
+fn check_value(shape: Shape, key: &str, node: &ComposeYamlNode, lines: &mut Vec<String>) {
+    let location = &node.location;
+    let text = node.text().unwrap_or_default();
+    // A deployment asks for the values that are missing.
+    let mut references = node.references.as_deref().into_iter().flatten();
+    let is_known = !text.is_empty() && references.all(|reference| reference.missing.is_empty());
+    match shape.select(node) {
+        // Many keys can be empty, but a list cannot, unless `!reset` empties it.
+        None if node.value == ComposeYamlValue::Null
+            && (node.tag.is_some() || !matches!(shape, Shape::List(_))) => {}
+        None => lines.push(format!("{location}: `{key}` must be {}", shape.describe())),
+        Some(Shape::Boolean) if is_known && node.boolean().is_none() => {
+            lines.push(format!("{location}: `{key}` must be true or false"));
+        }
+        Some(Shape::Choice(choices)) if is_known && !choices.contains(&text) => {
+            let choices = choices.join(", ");
+            lines.push(format!(
+                "{location}: unknown {key} {text:?}; use one of {choices}"
+            ));
+        }
+        Some(Shape::List(shape)) => {
+            for item in node.list() {
+                match shape.select(item) {
+                    Some(_) => check_value(*shape, key, item, lines),
+                    None => lines.push(describe_unfit_item(*shape, key, item)),
+                }
+            }
+        }
+        Some(Shape::Names(shape)) => {
+            for (name, value) in node.entries() {
+                // Merging turns a list into a mapping, in which an item that is not a string has no name.
+                if name.is_empty() && value.references.is_none() {
+                    lines.push(describe_unfit_item(Shape::Scalar, key, value));
+                } else if !(name.starts_with("x-") && matches!(shape, Shape::Keys(_))) {
+                    check_value(*shape, name, value, lines);
+                }
+            }
+        }
+        Some(Shape::Keys(groups)) => {
+            for (name, value) in node.entries().iter().filter(|(name, _)| !name.starts_with("x-")) {
+                if let Some((_, row)) = keys_of(groups).find(|(known, _)| known == name) {
+                    check_value(row.shape, name, value, lines);
+                    continue;
+                }
+                let hint = match suggest::closest(name, keys_of(groups).map(|(known, _)| known)) {
+                    Some(suggestion) => format!("did you mean {suggestion:?}?"),
+                    None => {
+                        "check its spelling and indentation, or start an extension's name with \"x-\"".into()
+                    }
+                };
+                lines.push(format!("{}: unknown key {name:?}; {hint}", value.location));
+            }
+        }
+        Some(_) => {}
+    }
+}
+
+fn describe_unfit_item(shape: Shape, key: &str, item: &ComposeYamlNode) -> String {
+    let hint = match (&item.value, shape) {
+        (ComposeYamlValue::Map(_), _) if ["environment", "args", "labels"].contains(&key) => {
+            "; write NAME=VALUE, in quotes if it contains \": \""
+        }
+        (ComposeYamlValue::Map(_), _) => "; put it in quotes, because it contains \": \"",
+        (ComposeYamlValue::List(_), Shape::Scalar) => {
+            "; lists cannot be nested or merged, and a single \"-\" needs quotes"
+        }
+        _ => "",
+    };
+    format!(
+        "{}: each item of `{key}` must be {}{hint}",
+        item.location,
+        shape.describe()
+    )
 }
 
 /// Fails with a line for each undefined volume or dependency of the `services`, and for their conflicting keys.
@@ -173,11 +150,6 @@ pub(super) fn check_references(
 
 /// Returns a line for each setting of the service `item` that Docker Compose refuses.
 fn conflicts(item: &ComposeYamlNode) -> Vec<String> {
-    const CONDITIONS: [&str; 3] = [
-        "service_started",
-        "service_healthy",
-        "service_completed_successfully",
-    ];
     let find = |path| {
         let node = item.get_nested(path)?;
         let is_set = node
@@ -205,16 +177,11 @@ fn conflicts(item: &ComposeYamlNode) -> Vec<String> {
             built.location
         ));
     }
-    for (_, options) in item.get_entries("depends_on") {
-        if let Some(condition) = options
-            .get_text("condition")
-            .filter(|text| !CONDITIONS.contains(text))
-        {
-            let (location, known) = (&options.location, CONDITIONS.join(", "));
-            lines.push(format!(
-                "{location}: unknown condition {condition:?}; use one of {known}"
-            ));
-        }
+    if let Some(restart) = find("restart").filter(|_| spec::restart_policy(item).is_none()) {
+        lines.push(format!(
+            "{}: unknown restart policy; use one of \"no\", always, on-failure, unless-stopped",
+            restart.location
+        ));
     }
     lines
 }
@@ -226,16 +193,4 @@ fn fail_with(mut lines: Vec<String>) -> Result<(), String> {
         true => Ok(()),
         false => Err(lines.join("\n")),
     }
-}
-
-fn mappings_at<'a>(document: &'a ComposeYamlNode, path: &str) -> Vec<&'a ComposeYamlNode> {
-    let mut nodes = vec![document];
-    for part in path.split_terminator('.') {
-        let entries = nodes.into_iter().flat_map(ComposeYamlNode::entries);
-        nodes = entries
-            .filter(|(key, _)| key == part || part == "*" && !key.starts_with("x-"))
-            .flat_map(|(_, value)| value.list())
-            .collect();
-    }
-    nodes
 }

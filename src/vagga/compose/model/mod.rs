@@ -4,14 +4,16 @@
 //! commands that need the service refuse it. A location has the form `FILE:LINE`.
 
 pub mod build;
-mod development_keys;
 pub mod differences;
 pub mod environment;
 mod healthcheck;
 mod host_ports;
-mod ignored_keys;
 mod image_references;
-pub mod keys;
+mod key_schema;
+mod key_table;
+#[cfg(test)]
+mod key_table_tests;
+mod keys;
 mod known_keys;
 pub mod limits;
 pub mod mounts;

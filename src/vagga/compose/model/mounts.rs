@@ -81,29 +81,8 @@ fn definition<'a>(source: &ModelSource<'a>, mount: &ComposeMount) -> Option<&'a 
     source.document.get("volumes")?.get(&mount.source)
 }
 
-/// Returns the options of `entry` and of its volume that production does not support.
-pub(super) fn unsupported_options<'a>(
-    source: &ModelSource<'a>,
-    entry: &'a ComposeYamlNode,
-) -> Vec<(&'static str, &'a ComposeYamlNode)> {
-    let mut options = Vec::new();
-    let Ok(mount) = parse(entry) else {
-        return options;
-    };
-    if let Some(volume) = definition(source, &mount) {
-        if is_external(volume) {
-            options.push(("external", volume));
-        }
-        if project_device(volume).is_none() {
-            options.extend(volume.get("driver_opts").map(|value| ("driver_opts", value)));
-        }
-    }
-    options.extend(entry.get_nested("volume.subpath").map(|value| ("subpath", value)));
-    options
-}
-
 /// Returns the project directory in which the `driver_opts` of a named volume store its files.
-fn project_device(volume: &ComposeYamlNode) -> Option<PathBuf> {
+pub(super) fn project_device(volume: &ComposeYamlNode) -> Option<PathBuf> {
     let options = volume.get("driver_opts")?;
     let is_bind = options.get_text("o")?.split(',').any(|option| option == "bind");
     if !is_bind {

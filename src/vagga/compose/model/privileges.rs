@@ -8,7 +8,7 @@ use common::service::ServicePrivileges;
 use sys::capability::CapabilitySet;
 
 use super::spec::SpecReader;
-use crate::load::tree::{ComposeYamlNode, string_list};
+use crate::load::tree::ComposeYamlNode;
 
 #[rustfmt::skip]
 const DOCKER_CAPABILITIES: [&str; 14] = [
@@ -97,15 +97,9 @@ impl SpecReader<'_> {
     }
 }
 
-/// Returns whether vagga and lithos apply the service key `key` with this `value`.
-pub(super) fn is_supported(key: &str, value: &ComposeYamlNode) -> bool {
-    match key {
-        "cap_drop" | "sysctls" => true,
-        "cap_add" => CapabilitySet::from_names(string_list(Some(value)))
-            .is_ok_and(|added| CapabilitySet::CONTAINER_ROOT.contains(added)),
-        "security_opt" => value.list().into_iter().all(forbids_new_privileges),
-        _ => false,
-    }
+/// Returns whether vagga and lithos can grant the capability `name` of `cap_add`.
+pub(super) fn is_available_capability(name: &str) -> bool {
+    CapabilitySet::from_names([name]).is_ok_and(|added| CapabilitySet::CONTAINER_ROOT.contains(added))
 }
 
 fn forbids_new_privileges(option: &ComposeYamlNode) -> bool {

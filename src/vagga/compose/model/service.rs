@@ -232,7 +232,7 @@ fn read_dependencies(item: &ComposeYamlNode) -> Vec<Dependency> {
             service: name.into(),
             condition: condition.unwrap_or("service_started").into(),
             restarts: options.is_some_and(|options| options.has_flag("restart")),
-            is_required: options.and_then(|options| options.get_text("required")) != Some("false"),
+            is_required: !options.is_some_and(ComposeYamlNode::is_optional),
         }
     };
     names.into_iter().map(dependency).collect()

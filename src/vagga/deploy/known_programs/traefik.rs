@@ -2,7 +2,7 @@
 
 use vagga_compose::ComposeProject;
 use vagga_compose::model::ComposeService;
-use vagga_compose::model::keys::RefusedSetting;
+use vagga_compose::model::differences::RefusedSetting;
 
 /// The cluster's proxy redirects to HTTPS itself, and compression affects neither access nor paths.
 const HARMLESS_MIDDLEWARES: [&str; 2] = ["redirectscheme", "compress"];
@@ -101,6 +101,9 @@ impl ProxyLabels {
                             key: "labels".into(),
                             value: Some(name),
                             location: location.to_string(),
+                            consequence: "no proxy applies these rules, so everybody gets past their logins and IP restrictions",
+                            fix: "To keep a login, first set `passwords` under `sites` in the application's sandbox.",
+                            is_harmful: true,
                         }),
                 );
             if !is_enabled || !key.starts_with("traefik.") {

@@ -39,7 +39,7 @@ pub fn check(
             "Add `set_real_ip_from {};` to its `http` or `server` block.",
             context.deployed.network.as_deref().unwrap_or("10.0.0.0/8")
         );
-        problems.ask_to_accept(file, [format!("address-rules:{}", service.name)], problem, fix);
+        problems.ask_to_accept_loss(file, [format!("address-rules:{}", service.name)], problem, fix);
     }
 }
 

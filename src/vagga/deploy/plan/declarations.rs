@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use common::service::{Pid1Mode, RootfsWriteMode};
 use vagga_base::hostname::{HOST_GATEWAY, is_hostname};
+use vagga_compose::model::differences::RefusedSetting;
 use vagga_project::config::{ServiceSpec, VaggaProject, VaggaVolumeConfig};
 
 use super::problems::DeploymentProblems;
@@ -187,7 +188,7 @@ fn check_keys(
     processes: &[PlannedReleaseProcess],
     problems: &mut DeploymentProblems,
 ) {
-    let mut locations_by_key = BTreeMap::<&str, BTreeMap<String, &str>>::new();
+    let mut settings_by_key = BTreeMap::<&str, BTreeMap<String, &RefusedSetting>>::new();
     for process in processes {
         let Some(service) = process.declared() else {
             continue;
@@ -208,23 +209,26 @@ fn check_keys(
                 None => format!("{}:{}", setting.key, service.name),
             };
             if !file.ignores(&entry) {
-                let locations = locations_by_key.entry(&setting.key).or_default();
-                locations.insert(entry, &setting.location);
+                let settings = settings_by_key.entry(&setting.key).or_default();
+                settings.insert(entry, setting);
             }
         }
     }
-    for (key, locations) in locations_by_key {
-        let places = Vec::from_iter(BTreeSet::from_iter(locations.values().copied())).join(", ");
+    for (key, settings) in &settings_by_key {
+        let Some(first) = settings.values().next() else {
+            continue;
+        };
+        let places = BTreeSet::from_iter(settings.values().map(|setting| &*setting.location));
         let problem = format!(
-            "{places}: production does not support `{key}`: {}.",
-            consequence(key)
+            "{}: production does not support `{key}`: {}.",
+            Vec::from_iter(places).join(", "),
+            first.consequence
         );
-        problems.ask_to_accept(
-            file,
-            locations.into_keys(),
-            problem,
-            "Change the service so that it works without that key.",
-        );
+        let entries = settings.keys().cloned();
+        match first.is_harmful {
+            true => problems.ask_to_accept_loss(file, entries, problem, first.fix),
+            false => problems.ask_to_accept(file, entries, problem, first.fix),
+        }
     }
 }
 
@@ -237,22 +241,5 @@ pub fn check_inputs(processes: &[PlannedReleaseProcess], problems: &mut Deployme
             line,
             "Correct or remove the entry, because the service would run without it.",
         );
-    }
-}
-
-fn consequence(key: &str) -> &'static str {
-    match key {
-        "network_mode" => "the service gets its own address in the application's network",
-        "external" | "driver_opts" | "volumes.driver" => "the volume is a new directory on the data node",
-        "env_file.format" => "quotes and `$` in the file have their usual meaning",
-        "build.no_cache" => "unchanged steps are not built again",
-        "pull_policy" => "the image is pulled from its registry",
-        "subpath" => "the path becomes a separate volume",
-        "volumes_from" => "the service does not get the other service's volumes",
-        "labels" => "no proxy applies these rules, including logins and IP restrictions",
-        "cap_add" | "privileged" | "security_opt" => {
-            "the service has at most the default capabilities, in a user namespace"
-        }
-        _ => "the key has no effect",
     }
 }

@@ -2,6 +2,9 @@
 //!
 //! Some problems are differences from the project, which an entry of `ignore` can accept. An entry has the form
 //! `KIND:SUBJECT` or `KIND:SUBJECT=VALUE`, so that it does not cover a later difference of the same kind.
+//!
+//! A refusal ends with one line that accepts the harmless differences. Users paste it without reading, so it never has
+//! the entry of a difference that loses data or a login.
 
 use vagga_base::failure::VaggaError;
 
@@ -13,8 +16,9 @@ use crate::deploy_file::{ApplicationDeployFile, Refusal};
 pub struct DeploymentProblems {
     descriptions: Vec<String>,
     questions: Vec<DeploymentQuestion>,
-    /// The entries of `ignore` that would accept the differences among the problems.
+    /// The entries of `ignore` that would accept the harmless differences among the problems.
     unaccepted: Vec<String>,
+    has_harmful_difference: bool,
     /// The entries of `ignore` that a problem asks to remove.
     withdrawn: Vec<&'static str>,
 }
@@ -38,7 +42,7 @@ impl DeploymentProblems {
         self.questions.push(DeploymentQuestion { stage, text, step });
     }
 
-    /// Adds a difference from the project with its question, unless `file` accepts all of its `entries`.
+    /// Adds a harmless difference from the project with its question, unless `file` accepts all of its `entries`.
     pub fn ask_to_accept(
         &mut self,
         file: &ApplicationDeployFile,
@@ -47,24 +51,46 @@ impl DeploymentProblems {
         fix: impl AsRef<str>,
     ) {
         let entries = Vec::from_iter(entries.into_iter().filter(|entry| !file.ignores(entry)));
-        if entries.is_empty() {
-            return;
+        if !entries.is_empty() {
+            self.ask_to_ignore(&entries, problem.as_ref(), fix.as_ref(), "accept this difference");
+            self.add_difference(entries, problem, fix);
         }
-        self.ask(
-            QuestionStage::Details,
-            format!("{}\n{}", problem.as_ref(), fix.as_ref()),
-            AnswerStep::confirm(
-                "ignore",
-                "accept this difference",
-                AnswerStep::Ignore(entries.clone()),
-            ),
-        );
-        self.add_difference(entries, problem, fix);
     }
 
-    /// Adds a difference from the project. The `entries` of `ignore` would accept it.
+    /// Like [`Self::ask_to_accept`], for a difference that can lose data or a login. `problem` describes the loss.
+    pub fn ask_to_accept_loss(
+        &mut self,
+        file: &ApplicationDeployFile,
+        entries: impl IntoIterator<Item = String>,
+        problem: impl AsRef<str>,
+        fix: impl AsRef<str>,
+    ) {
+        let entries = Vec::from_iter(entries.into_iter().filter(|entry| !file.ignores(entry)));
+        if !entries.is_empty() {
+            let fix = fix.as_ref();
+            self.ask_to_ignore(
+                &entries,
+                problem.as_ref(),
+                fix,
+                "accept this risk to data or access",
+            );
+            let names = quote(&entries);
+            self.add(
+                problem,
+                format!("{fix}\nTo accept this risk to data or access, add {names} to `ignore`."),
+            );
+            self.has_harmful_difference = true;
+        }
+    }
+
+    fn ask_to_ignore(&mut self, entries: &[String], problem: &str, fix: &str, description: &str) {
+        let step = AnswerStep::confirm("ignore", description, AnswerStep::Ignore(entries.into()));
+        self.ask(QuestionStage::Details, format!("{problem}\n{fix}"), step);
+    }
+
+    /// Adds a harmless difference from the project. The `entries` of `ignore` would accept it.
     pub fn add_difference(&mut self, entries: Vec<String>, problem: impl AsRef<str>, fix: impl AsRef<str>) {
-        let names = Vec::from_iter(entries.iter().map(|entry| format!("{entry:?}"))).join(", ");
+        let names = quote(&entries);
         self.add(
             problem,
             format!("{}\nOtherwise, add {names} to `ignore`.", fix.as_ref()),
@@ -130,10 +156,11 @@ impl DeploymentProblems {
                 "ignore: {}",
                 common::config::write::flow(&serde_json::json!(config.ignore))
             );
-            message += &format!(
-                "\nTo accept all these differences, set this in {}:\n  {line}\n",
-                file.name
-            );
+            let scope = match self.has_harmful_difference {
+                true => "only the differences that risk neither data nor access",
+                false => "all these differences",
+            };
+            message += &format!("\nTo accept {scope}, set this in {}:\n  {line}\n", file.name);
             draft = format!("# {line}\n");
         }
         Err(file.undecided(
@@ -142,4 +169,8 @@ impl DeploymentProblems {
             &draft,
         ))
     }
+}
+
+fn quote(entries: &[String]) -> String {
+    Vec::from_iter(entries.iter().map(|entry| format!("{entry:?}"))).join(", ")
 }

@@ -18,6 +18,19 @@ const PROJECT_DIR: &str = "/work";
 const CLUSTER_DIR_ENTRIES: [&str; 2] = ["nodes.yaml", "sandboxes"];
 /// Files that only keep an empty directory in git.
 const PLACEHOLDER_FILES: [&str; 3] = [".gitkeep", ".keep", ".gitignore"];
+/// Files and directories that desktops, editors and development tools leave behind.
+const LITTER_NAMES: &str = ".DS_Store .directory Thumbs.db desktop.ini .idea .vscode \
+    __pycache__ .mypy_cache .pytest_cache .ruff_cache .eslintcache";
+const LITTER_SUFFIXES: [&str; 5] = ["~", ".swp", ".swo", ".orig", ":Zone.Identifier"];
+
+/// Returns whether no service can miss the untracked `path`.
+fn is_litter(path: &Path) -> bool {
+    path.iter().map(|name| name.to_string_lossy()).any(|name| {
+        LITTER_NAMES.split_whitespace().any(|litter| litter == name)
+            || LITTER_SUFFIXES.iter().any(|suffix| name.ends_with(suffix))
+            || name.starts_with("._")
+    })
+}
 
 /// Returns whether the project file `path` configures vagga or the cluster. No release needs such a file.
 fn is_tool_configuration(checkout: &dyn CheckoutFacts, path: &Path) -> bool {
@@ -112,7 +125,10 @@ impl DeployedProjectFiles {
     pub fn forgotten(&self, checkout: &dyn CheckoutFacts) -> Vec<PathBuf> {
         let mut untracked = checkout.git().forgotten_files();
         untracked.retain(|path| {
-            !self.selection.contains(path) && !is_env_file(path) && !is_tool_configuration(checkout, path)
+            !self.selection.contains(path)
+                && !is_env_file(path)
+                && !is_litter(path)
+                && !is_tool_configuration(checkout, path)
         });
         untracked
     }
@@ -149,7 +165,7 @@ impl DeployedProjectFiles {
                     .any(|secret| Path::new(secret).starts_with(path))
                 && !is_tool_configuration(checkout, path)
                 && !is_env_file(path)
-                && !path.ends_with("__pycache__")
+                && !is_litter(path)
                 // An answer can create this file, which only builds read.
                 && !path.to_string_lossy().ends_with(".dockerignore")
     }

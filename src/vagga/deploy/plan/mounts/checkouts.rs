@@ -128,7 +128,7 @@ fn check_hidden_files(
             continue;
         }
         let point = point.display();
-        problems.ask_to_accept(
+        problems.ask_to_accept_loss(
             context.file,
             [format!("empty-volume:{name}={point}")],
             format!("The new volume at {point} would hide the files that {name} has written there in its checkout."),

@@ -108,7 +108,7 @@ pub fn check_new_volumes(
                 "Save any such files with `vagga cp --on {} {name}:{point} DIR`, and copy them back after the release.",
                 file.application
             );
-            problems.ask_to_accept(file, [format!("empty-volume:{name}={point}")], problem, fix);
+            problems.ask_to_accept_loss(file, [format!("empty-volume:{name}={point}")], problem, fix);
         }
     }
 }

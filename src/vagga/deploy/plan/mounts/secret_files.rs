@@ -97,7 +97,7 @@ fn check_omitted_env_file(
         });
         if is_hidden {
             let name = &service.name;
-            problems.ask_to_accept(
+            problems.ask_to_accept_loss(
                 file,
                 [format!("omitted-file:{name}={path}")],
                 format!("{name} would not get the production {path}, because its mount is `omit`, and the image lacks that file."),

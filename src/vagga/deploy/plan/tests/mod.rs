@@ -132,13 +132,16 @@ fn no_case_succeeds_after_a_warning_or_an_open_question() {
 }
 
 #[test]
-fn the_printed_line_accepts_all_differences_but_no_later_one() {
+fn the_printed_line_accepts_the_harmless_differences_but_no_later_one() {
     let case = cases_dir().join("differences");
     let refusal = plan_case(&case, "upgraded", AnswerSource::Nobody);
     let line = refusal
         .lines()
         .find(|line| line.starts_with("  ignore: "))
         .unwrap();
+    let harmful = r#""labels:web=headers", "pull_policy:api=never", "volumes.driver:web=rclone""#;
+    assert!(harmful.split(", ").all(|entry| !line.contains(entry)), "{line}");
+    let line = line.replace(']', &format!(", {harmful}]"));
     let stops_after = |old: &str, new: &str| {
         let edit = |dir: &Path| {
             let compose = fs::read_to_string(dir.join("compose.yaml")).unwrap();
@@ -154,6 +157,7 @@ fn the_printed_line_accepts_all_differences_but_no_later_one() {
             .is_err()
     };
     assert!(!stops_after("json-file", "local"));
+    assert!(stops_after("json-file", "none"));
     assert!(stops_after("[NET_ADMIN]", "[NET_ADMIN, SYS_TIME]"));
     assert!(stops_after("expose: [9000]", "cap_add: [NET_ADMIN]"));
     assert!(stops_after("expose: [9000]", "ports: [9000]"));

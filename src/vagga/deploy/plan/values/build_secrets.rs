@@ -84,7 +84,7 @@ pub fn plan(
             BuildSecretSource::File(_) => {
                 let value = file.config.secret_files.get(&name).cloned();
                 if value.is_none() && values.host.is_private(&name) {
-                    problems.ask_to_accept(
+                    problems.ask_to_accept_loss(
                         file,
                         [format!("local-build-secret:{name}")],
                         format!("A build reads the secret file {name}, which has no production version, and git does not track it."),

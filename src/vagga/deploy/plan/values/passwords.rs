@@ -441,7 +441,7 @@ impl<'a> PasswordLinks<'a> {
             let (Some((server, password)), false) = (with_file, is_equal) else {
                 continue;
             };
-            problems.ask_to_accept(
+            problems.ask_to_accept_loss(
                 file,
                 [format!("different-password:{}={}", self.process(client).name, client.name)],
                 self.describe_mismatch(client, server),

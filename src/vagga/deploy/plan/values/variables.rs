@@ -541,7 +541,7 @@ pub fn check_unset(
             .filter(is_lost)
             .map(|variable| variable.name.as_str()),
     );
-    problems.ask_to_accept(
+    problems.ask_to_accept_loss(
         file,
         names.iter().map(|name| entry(name)),
         format!(

@@ -1,1 +1,2 @@
 ports: {proxy: 80}
+ignore: ["logging:site=syslog"]
