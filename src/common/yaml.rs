@@ -4,7 +4,10 @@
 use std::collections::HashMap;
 use std::fmt;
 
-use granit_parser::{ErrorKind, Event, Marker, Parser, ScalarStyle, ScanError, StrInput, StructureStyle};
+use granit_parser::input::{SkipTabs, WhitespaceResult};
+use granit_parser::{
+    BorrowedInput, ErrorKind, Event, Input, Marker, Parser, ScalarStyle, ScanError, StrInput, StructureStyle,
+};
 pub use granit_parser::{Options as YamlOptions, Tag as YamlTag};
 
 use crate::config::guard::{MAX_DEPTH, MAX_NODES};
@@ -68,8 +71,75 @@ pub fn is_null(text: &str) -> bool {
     ["", "~", "null", "Null", "NULL"].contains(&text)
 }
 
+/// Makes the parser accept two forms that YAML 1.2 forbids, and that libyaml and Docker Compose read: a comment without
+/// a preceding space, as in `"80:80"# web`, and a single dash in brackets, as in `[wget, -O, -, URL]`.
+///
+/// The parser has no options for them. Rust's safe port of libyaml panics on some files, and refuses `{data:}`.
+struct LenientInput<'a>(StrInput<'a>);
+
+impl Input for LenientInput<'_> {
+    /// The parser calls this between tokens, where `#` can only start a comment.
+    fn skip_ws_to_eol_blanks(&mut self, skip_tabs: SkipTabs) -> (usize, WhitespaceResult) {
+        match self.0.skip_ws_to_eol_blanks(skip_tabs) {
+            (0, _) if self.0.peek() == '#' => (0, WhitespaceResult::new(false, true)),
+            skipped => skipped,
+        }
+    }
+
+    /// The parser looks past a dash only to classify it. A letter there makes the dash the start of a string.
+    fn peek_nth(&self, n: usize) -> char {
+        match (self.0.peek(), n, self.0.peek_nth(n)) {
+            ('-', 1, ',' | ']' | '}') => 'a',
+            (_, _, character) => character,
+        }
+    }
+
+    fn lookahead(&mut self, count: usize) {
+        self.0.lookahead(count);
+    }
+
+    fn buflen(&self) -> usize {
+        self.0.buflen()
+    }
+
+    fn bufmaxlen(&self) -> usize {
+        self.0.bufmaxlen()
+    }
+
+    fn raw_read_ch(&mut self) -> char {
+        self.0.raw_read_ch()
+    }
+
+    fn raw_read_non_breakz_ch(&mut self) -> Option<char> {
+        self.0.raw_read_non_breakz_ch()
+    }
+
+    fn skip(&mut self) {
+        self.0.skip();
+    }
+
+    fn skip_n(&mut self, count: usize) {
+        self.0.skip_n(count);
+    }
+
+    fn peek(&self) -> char {
+        self.0.peek()
+    }
+
+    /// The default would take a NUL character for the end of the text.
+    fn next_is_z(&self) -> bool {
+        self.0.next_is_z()
+    }
+}
+
+impl<'a> BorrowedInput<'a> for LenientInput<'a> {
+    fn slice_borrowed(&self, start: usize, end: usize) -> Option<&'a str> {
+        self.0.slice_borrowed(start, end)
+    }
+}
+
 pub struct YamlReader<'a> {
-    parser: Parser<'a, StrInput<'a>>,
+    parser: Parser<'a, LenientInput<'a>>,
     anchors: HashMap<usize, YamlNode>,
     /// The number of values so far, including the copies for anchors and aliases.
     node_count: usize,
@@ -80,7 +150,7 @@ pub struct YamlReader<'a> {
 impl<'a> YamlReader<'a> {
     pub fn new(text: &'a str, options: YamlOptions) -> YamlReader<'a> {
         YamlReader {
-            parser: Parser::new_from_str_with_options(text, options),
+            parser: Parser::with_options(LenientInput(StrInput::new(text)), options),
             anchors: HashMap::new(),
             node_count: 0,
             open_brackets: Vec::new(),
@@ -148,7 +218,6 @@ impl<'a> YamlReader<'a> {
         let hint = match (error.kind(), self.open_brackets.last()) {
             (ErrorKind::TabNotAllowed | ErrorKind::TabInBlockIndentation, _) => "; indent with spaces".into(),
             (ErrorKind::TabInPlainScalar, _) => "; indent the following lines with spaces".into(),
-            (ErrorKind::PlainScalarStartsWithDashFlowIndicator, _) => "; write \"-\" in quotes".into(),
             (_, Some(bracket)) if bracket.line() < error.marker().line() => {
                 format!("; check whether the bracket in line {} is closed", bracket.line())
             }

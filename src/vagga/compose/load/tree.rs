@@ -19,6 +19,8 @@ pub struct ComposeYamlNode {
     pub value: ComposeYamlValue,
     /// The variables that were substituted in a scalar.
     pub references: Option<Rc<Vec<VariableReference>>>,
+    /// Whether Docker Compose would spell this unquoted number or date differently.
+    pub is_ambiguous_number: bool,
 }
 
 /// The content of a YAML node in a Compose file.
@@ -111,6 +113,7 @@ impl ComposeYamlNode {
             tag: None,
             value: ComposeYamlValue::Text(text.into()),
             references: None,
+            is_ambiguous_number: false,
         }
     }
 
@@ -121,6 +124,7 @@ impl ComposeYamlNode {
             tag: None,
             value: ComposeYamlValue::Map(Vec::new()),
             references: None,
+            is_ambiguous_number: false,
         }
     }
 

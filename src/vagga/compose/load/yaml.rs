@@ -10,6 +10,8 @@ use super::tree::{ComposeYamlNode, ComposeYamlValue};
 
 /// The model keeps scalars as text, so these tags need no conversion.
 const CORE_TAGS: [&str; 8] = ["bool", "float", "int", "map", "merge", "null", "seq", "str"];
+/// Docker Compose passes these values in lower case.
+const BOOLEANS: [&str; 4] = ["True", "TRUE", "False", "FALSE"];
 
 /// Returns the documents in `text`, which is the content of `file`.
 ///
@@ -64,6 +66,9 @@ fn convert(file: &str, node: &YamlNode) -> Result<ComposeYamlNode, YamlError> {
         YamlValue::Scalar { text, is_plain: true } if tag != Some("str") && yaml::is_null(text) => {
             ComposeYamlValue::Null
         }
+        YamlValue::Scalar { text, is_plain: true } if tag != Some("str") && BOOLEANS.contains(&&**text) => {
+            ComposeYamlValue::Text(text.to_lowercase())
+        }
         YamlValue::Scalar { text, .. } => ComposeYamlValue::Text(text.clone()),
         YamlValue::List(items) => ComposeYamlValue::List(
             items
@@ -78,7 +83,35 @@ fn convert(file: &str, node: &YamlNode) -> Result<ComposeYamlNode, YamlError> {
         tag: tag.filter(|_| !is_core_tag).map(String::from),
         value,
         references: None,
+        is_ambiguous_number: tag != Some("str")
+            && matches!(&node.value, YamlValue::Scalar { text, is_plain: true } if is_ambiguous_number(text)),
     })
+}
+
+/// Returns whether Docker Compose reads the unquoted `text` as a number or a date, and spells that differently.
+fn is_ambiguous_number(text: &str) -> bool {
+    if !text
+        .trim_start_matches(['+', '-', '.'])
+        .starts_with(|c: char| c.is_ascii_digit())
+    {
+        return false;
+    }
+    let digits = text.replace('_', "");
+    if let Ok(integer) = digits.parse::<i128>() {
+        return integer.to_string() != text
+            || !(i128::from(i64::MIN)..=i128::from(u64::MAX)).contains(&integer);
+    }
+    if let Ok(float) = digits.parse::<f64>() {
+        // Go uses an exponent outside this range.
+        return float.is_finite() && (float.to_string() != text || !(1e-4..1e6).contains(&float.abs()));
+    }
+    let has_radix = |(prefix, radix): (&str, u32)| {
+        let rest = digits.strip_prefix(prefix);
+        rest.is_some_and(|rest| u64::from_str_radix(rest, radix).is_ok())
+    };
+    let date = text.split('T').next().unwrap_or_default().split('-');
+    let lengths = Vec::from_iter(date.map(|part| part.parse::<u16>().map_or(0, |_| part.len())));
+    [("0x", 16), ("0o", 8), ("0b", 2)].into_iter().any(has_radix) || matches!(lengths[..], [4, 1..=2, 1..=2])
 }
 
 fn convert_mapping(file: &str, source: &[(YamlNode, YamlNode)]) -> Result<ComposeYamlValue, YamlError> {
@@ -200,6 +233,52 @@ mod tests {
     }
 
     #[test]
+    fn reads_hand_typed_forms_as_docker_compose_does() {
+        for (value, expected) in [
+            ("\"80:80\"# web", json!("80:80")),
+            ("'a'# note", json!("a")),
+            ("[a,# note\n    b]# note", json!(["a", "b"])),
+            ("{a: b}# note", json!({"a": "b"})),
+            ("># note\n    a", json!("a\n")),
+            ("[a#b, \"c#d\"]", json!(["a#b", "c#d"])),
+            (
+                "[gunicorn, --access-logfile, -, app:app]",
+                json!(["gunicorn", "--access-logfile", "-", "app:app"]),
+            ),
+            (
+                "[-, a-, b -, \"-,\", {c: -}, -]",
+                json!(["-", "a-", "b -", "-,", {"c": "-"}, "-"]),
+            ),
+            ("-,a-]", json!("-,a-]")),
+            ("{data:, other:}", json!({"data": null, "other": null})),
+            (
+                "[True, FALSE, 'True', !!str True, tRue]",
+                json!(["true", "false", "True", "True", "tRue"]),
+            ),
+        ] {
+            let text = format!("web:\n  command: {value}\n");
+            assert_eq!(
+                parse(&text),
+                Ok(json!([{"web": {"command": expected}}])),
+                "{text}"
+            );
+        }
+    }
+
+    #[test]
+    fn finds_the_numbers_that_docker_compose_rewrites() {
+        for text in "1.10 1.0 010 089 0x10 0o17 1_000 1e3 +1 .5 1000000.5 12345678901234567890123 2024-01-01"
+            .split(' ')
+        {
+            assert!(is_ambiguous_number(text), "{text}");
+        }
+        for text in "0 -1 8080 1.5 0.25 1.2.3 10.0.0.1 512m 80:80 1-5 +inf nan 0xg 1e999 3000-3005".split(' ')
+        {
+            assert!(!is_ambiguous_number(text), "{text}");
+        }
+    }
+
+    #[test]
     fn an_error_names_its_line() {
         for (line, reason) in [
             ("a: 2", "\"a\" is defined twice"),
@@ -207,7 +286,6 @@ mod tests {
             ("b: c: d", "\n    b: c: d\n        ^"),
             ("b: c\0d", "Parse Error"),
             ("b:\u{a0}c: d: e", "U+00A0"),
-            ("b: [c, -]", "write \"-\" in quotes"),
             ("b: !!binary YQ==", "the YAML tag \"binary\""),
             ("b: &b [*b]", "the alias refers to a value that contains it"),
             (

@@ -32,6 +32,20 @@ pub struct ServiceDifferences {
 }
 
 impl ServiceDifferences {
+    /// Adds a setting for which both development and production need the user's agreement.
+    pub(super) fn refuse(&mut self, setting: RefusedSetting) {
+        let value = setting.value.as_deref();
+        let text = format!(
+            "{}: {}. {}",
+            value.unwrap_or(&setting.key),
+            setting.consequence,
+            setting.fix
+        );
+        let note = ConfigImportWarning::new(&setting.location, text);
+        self.development.push(note.unsupported(&setting.key, value));
+        self.refused_in_production.push(setting);
+    }
+
     /// Returns a valid value. An invalid one matters only in development.
     pub(super) fn in_development<T>(&mut self, value: Checked<T>) -> Option<T> {
         value

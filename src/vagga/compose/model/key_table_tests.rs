@@ -215,6 +215,11 @@ configs: {script: {content: x}, file: {file: compose.yaml}}";
             "devices",
         ),
         ("storage_opt: {size: 1G}", "", "storage_opt=size"),
+        (
+            "environment: {A: 1.10, B: '1.10', C: 1.5}",
+            "unquoted-number=A",
+            "unquoted-number=A",
+        ),
         ("pull_policy: always", "pull_policy", ""),
         ("pull_policy: never", "pull_policy", "pull_policy=never!"),
         ("dns: 192.0.2.1", "", ""),

@@ -201,6 +201,22 @@ pub(super) fn find_unsupported(
         let note = build.warning(text).unsupported("platform", None);
         differences.development.push(note);
     }
+    // Either spelling could be the one that a database has stored as its password.
+    let variables = ["environment", "build.args"]
+        .into_iter()
+        .filter_map(|key| item.get_nested(key));
+    for (name, value) in variables.flat_map(ComposeYamlNode::entries) {
+        if value.is_ambiguous_number {
+            differences.refuse(RefusedSetting {
+                key: "unquoted-number".into(),
+                value: Some(name.clone()),
+                location: value.location.to_string(),
+                consequence: "the value is passed as typed, whereas Docker Compose turns 1.10 into 1.1, and 010 into 8",
+                fix: "Put the value that the service needs in quotes.",
+                is_harmful: false,
+            });
+        }
+    }
     for kind in ["secrets", "configs"] {
         for entry in item.get_list(kind) {
             let definition = source
