@@ -116,7 +116,7 @@ YAML
     has "$output" 'verwalter domains add shop admin.' '"no-route:admin"'
     sed -i 's/NET_ADMIN"/&, "no-route:admin"/' shop.deploy.yaml
     deploy
-    has "$stderr" 'public service: web, port 80' 'port admin:80/tcp, route: none'
+    has "$stderr" 'public service: web, port 80'
     released '[p["web"]["volumes"], "secret_variables" in p["web"], p["admin"]["secret_variables"]]' \
         '[{"/site": "work-site"}, false, {"file.private-2fkey": "v2:00"}]'
     has "$(container_file admin)" '/run/secrets/key: !File {content: "@{secret:file.private-2fkey}"'

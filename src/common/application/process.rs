@@ -327,6 +327,9 @@ pub struct DeployedApplication {
     /// Whether another application needs ports 80 and 443, which rules out `own-proxy`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_other_sites: bool,
+    /// The sandbox's `ports`: the port of the nodes for each target, such as `forge:22/tcp`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub published_ports: BTreeMap<String, u16>,
     /// The sandbox's `host-ports`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub host_ports: Vec<u16>,

@@ -16,6 +16,7 @@ use crate::known_programs::proxies;
 use crate::known_programs::servers::COMMON_HTTP_PORTS;
 
 const HTTPS_PORT: u16 = 443;
+const SSH_PORT: u16 = 22;
 const PUBLIC_QUESTION: &str = "Which service receives the requests for the application's domain?";
 
 /// The name and the description of each service that could be public. The description names any further decision.
@@ -427,6 +428,7 @@ fn port_problem(
     match (ports, checked) {
         _ if has_explicit_port(service, context) => None,
         ([], _) => Some("publishes and exposes no port".into()),
+        ([SSH_PORT], _) => Some("has only the port of SSH".into()),
         ([only], Some(checked)) if *only != checked && !COMMON_HTTP_PORTS.contains(only) => Some(format!(
             "has the ports [{checked}, {only}], and only one can receive requests"
         )),

@@ -1,15 +1,21 @@
-//! Lists the ports of a release with their routes, and finds the routes that the cluster lacks.
+//! Lists the ports of a release with their routes, and finds the routes and ports that the cluster lacks.
 
 use std::collections::BTreeMap;
 
+use common::application::process::PROXY_PORTS;
 use common::escape::shell_quote_if_needed;
+use vagga_compose::model::ports::ComposePortMapping;
 
 use super::problems::DeploymentProblems;
 use super::process::PlannedReleaseProcess;
 use super::production::DeploymentContext;
 use super::public_service;
 use super::question::{AnswerStep, QuestionStage};
+use crate::known_programs::servers::COMMON_HTTP_PORTS;
 use crate::secret_reference;
+
+/// Limits the hint for a range of ports.
+const MAX_SUGGESTED_PORTS: usize = 10;
 
 /// Returns the domains, each with its optional path, whose requests go to `service`.
 fn domains_of<'a>(service: &PlannedReleaseProcess, context: &'a DeploymentContext) -> Vec<&'a str> {
@@ -40,21 +46,23 @@ pub fn report_ports(processes: &[PlannedReleaseProcess], context: &DeploymentCon
         {
             let is_routed = index == 0 && service.record.main_port().is_some() && !domains.is_empty();
             let mut published = service.record.proxy_ports.iter();
+            let port_name = format!("{}:{port}", service.name);
             let route = match published
                 .find(|(public, own)| *port == format!("{own}/{}", &public[public.len() - 3..]))
             {
                 Some((public, _)) => format!("port {public} of the nodes"),
                 None if is_routed => domains.clone(),
-                None => "none".into(),
+                None => match context.deployed.published_ports.get(&port_name) {
+                    Some(public) => format!("port {public} of the nodes"),
+                    None => continue,
+                },
             };
-            context
-                .notes
-                .info(format!("port {}:{port}, route: {route}", service.name));
+            context.notes.info(format!("port {port_name}, route: {route}"));
         }
     }
 }
 
-/// Refuses each route that the project declares and the cluster lacks, until it is added or declined.
+/// Refuses each route and port that the project declares and the cluster lacks, until it is added or declined.
 pub fn check(
     processes: &[PlannedReleaseProcess],
     context: &DeploymentContext,
@@ -64,9 +72,14 @@ pub fn check(
     let services = processes.iter().filter(|process| process.is_service());
     let awaits_public_service =
         domains.values().any(String::is_empty) && !services.clone().any(|service| service.release.is_web);
-    let has_own_proxy =
-        context.deployed.has_own_proxy || public_service::recommends_own_proxy(processes, context);
-    if has_own_proxy || domains.is_empty() || awaits_public_service {
+    let has_own_proxy = context.deployed.has_own_proxy;
+    if !has_own_proxy && (awaits_public_service || public_service::recommends_own_proxy(processes, context)) {
+        return;
+    }
+    for service in services.clone() {
+        check_ports(service, context, problems);
+    }
+    if has_own_proxy || domains.is_empty() {
         return;
     }
     let public_routes = services
@@ -81,7 +94,9 @@ pub fn check(
         let name = &service.name;
         let mut missing = missing_label_routes(service, main_host, context);
         let has_route = !domains_of(service, context).is_empty() || service.release.is_web;
-        if missing.is_empty() && !has_route && is_published(service) {
+        let mut closed = closed_ports(service, context);
+        closed.retain(|mapping| is_main_port(service, mapping));
+        if missing.is_empty() && !has_route && !closed.is_empty() {
             let target = own_host(service, context);
             missing.insert(format!("no-route:{name}"), add_command(&target, service, context));
         }
@@ -94,7 +109,11 @@ pub fn check(
             "{}: {name} is published, but lacks a route in production.",
             service.location()
         );
-        let fix = format!("If visitors reach it over HTTP, add the route:{lines}");
+        let mut fix = format!("If visitors reach it over HTTP, add the route:{lines}");
+        closed.retain(|mapping| !COMMON_HTTP_PORTS.contains(&mapping.target.0));
+        if !closed.is_empty() {
+            fix += &format!("\n{}", sandbox_hint(service, &closed, context));
+        }
         texts.push(format!("{problem}\n{fix}"));
         entries.extend(missing.keys().cloned());
         problems.add_difference(missing.into_keys().collect(), problem, fix);
@@ -114,14 +133,97 @@ fn own_host(service: &PlannedReleaseProcess, context: &DeploymentContext) -> Str
     production_host(&format!("{}.", service.name.replace('_', "-")), false, context)
 }
 
-/// Returns whether other hosts can reach `service` under Compose. A published database is rarely meant to be public.
-fn is_published(service: &PlannedReleaseProcess) -> bool {
-    let entries = service
-        .declared()
-        .into_iter()
-        .flat_map(|declared| &declared.ports);
-    let mut mappings = entries.filter_map(|entry| entry.mapping.as_ref());
-    !service.is_known_database() && mappings.any(|mapping| mapping.protocol == "tcp" && !mapping.is_local())
+/// Returns the ports that other hosts reach under Compose, and that no port of the nodes leads to. A published database
+/// is rarely meant to be public.
+fn closed_ports<'a>(
+    service: &'a PlannedReleaseProcess,
+    context: &DeploymentContext,
+) -> Vec<&'a ComposePortMapping> {
+    let declared = service.declared().filter(|_| !service.is_known_database());
+    let has_route = service.release.is_web || !domains_of(service, context).is_empty();
+    let is_open = |mapping: &ComposePortMapping| {
+        let protocol = &mapping.protocol;
+        let public = mapping.published.map(|(port, _)| format!("{port}/{protocol}"));
+        let is_proxied = public.is_some_and(|public| {
+            service.record.proxy_ports.contains_key(&public) || has_route && PROXY_PORTS.contains(&&*public)
+        });
+        let mut targets =
+            (mapping.target.0..=mapping.target.1).map(|port| format!("{}:{port}/{protocol}", service.name));
+        is_proxied || targets.all(|target| context.deployed.published_ports.contains_key(&target))
+    };
+    let entries = declared.into_iter().flat_map(|declared| &declared.ports);
+    let mappings = entries.filter_map(|entry| entry.mapping.as_ref());
+    mappings
+        .filter(|mapping| !mapping.is_local() && !is_open(mapping))
+        .collect()
+}
+
+/// Returns whether a route to `service` would lead to the only port of `mapping`.
+fn is_main_port(service: &PlannedReleaseProcess, mapping: &ComposePortMapping) -> bool {
+    mapping.protocol == "tcp"
+        && service
+            .record
+            .main_port()
+            .is_some_and(|port| mapping.target == (port, port))
+}
+
+/// Refuses each published port that no route can open, until the sandbox has it or it is declined.
+fn check_ports(
+    service: &PlannedReleaseProcess,
+    context: &DeploymentContext,
+    problems: &mut DeploymentProblems,
+) {
+    let name = &service.name;
+    let deployed = context.deployed;
+    // A web application may get its first domain later.
+    let awaits_route = |mapping: &ComposePortMapping| {
+        !deployed.has_own_proxy
+            && is_main_port(service, mapping)
+            && (!deployed.domains.is_empty() || COMMON_HTTP_PORTS.contains(&mapping.target.0))
+    };
+    let entry = |mapping: &ComposePortMapping| format!("closed-port:{name}={}", mapping.describe_target());
+    let mut closed = closed_ports(service, context);
+    closed.retain(|mapping| !awaits_route(mapping) && !context.file.ignores(&entry(mapping)));
+    if closed.is_empty() || context.file.ignores(&format!("no-route:{name}")) {
+        return;
+    }
+    let ports = Vec::from_iter(closed.iter().map(|mapping| mapping.describe_target())).join(", ");
+    problems.ask_to_accept(
+        context.file,
+        closed.iter().map(|mapping| entry(mapping)),
+        format!(
+            "{}: {name} publishes {ports}, which would be closed in production.",
+            service.location()
+        ),
+        sandbox_hint(service, &closed, context),
+    );
+}
+
+fn sandbox_hint(
+    service: &PlannedReleaseProcess,
+    closed: &[&ComposePortMapping],
+    context: &DeploymentContext,
+) -> String {
+    let mut entries = Vec::new();
+    for mapping in closed {
+        let first_public = mapping.published.unwrap_or(mapping.target).0;
+        let pairs = (first_public..=u16::MAX).zip(mapping.target.0..=mapping.target.1);
+        entries.extend(
+            pairs
+                .take(MAX_SUGGESTED_PORTS)
+                .map(|(public, own)| format!("{public}/{}: \"{}:{own}\"", mapping.protocol, service.name)),
+        );
+    }
+    format!(
+        "To open a port to everybody, add it under `application` in the cluster's sandboxes/{}.yaml, and run \
+         `verwalter apply`:\n  ports: {{{}}}",
+        context
+            .deployed
+            .copy_of
+            .as_ref()
+            .unwrap_or(&context.file.application),
+        entries.join(", ")
+    )
 }
 
 /// Returns a command or a comment for each missing route of Traefik's labels, by the entry that declines the route.

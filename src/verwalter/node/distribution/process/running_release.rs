@@ -84,6 +84,16 @@ pub fn describe(process: &mut ImageDistributionProcess, application: &str) -> Di
             .settings
             .iter()
             .any(|(name, other)| name != application && (other.own_proxy || !other.domains.is_empty())),
+        published_ports: settings
+            .into_iter()
+            .flat_map(|settings| &settings.ports)
+            .map(|port| {
+                (
+                    format!("{}:{}/{}", port.service, port.service_port, port.protocol),
+                    port.port,
+                )
+            })
+            .collect(),
         host_ports: settings
             .map(|settings| settings.host_ports.clone())
             .unwrap_or_default(),
