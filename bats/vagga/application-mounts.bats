@@ -338,3 +338,16 @@ YAML
     has "$output" 'host port 25 was changed to 8025, because ports below 80'
     lacks "$output" 'host port 80'
 }
+
+@test "a localhost URL of the site and a second port stop the deployment until they are decided" {
+    compose_project 'COPY . /app' <<< 'services: {web: {build: ., ports: ["8080:80", "2222:22"], environment: [SITE=http://localhost:8080]}}'
+    commit
+    touch .DS_Store
+    run -126 vagga --on shop _deploy
+    has "$output" '2 problems' 'ports: {2222/tcp: "web:22"}' 'ignore: ["closed-port:web=22/tcp", "local-url:SITE"]'
+    echo '{"domains": {"shop.example.com": ""}, "published_ports": {"web:22/tcp": 2222}}' > "$RECORD/deployed.json"
+    echo 'environ: {SITE: "https://shop.example.com"}' > shop.deploy.yaml
+    deploy
+    has "$stderr" 'port web:22/tcp, route: port 2222 of the nodes'
+    sees web https://shop.example.com
+}

@@ -76,5 +76,7 @@ fn project_variables(links: &PasswordLinks) -> BTreeSet<String> {
             lines.insert(line(&usage.reference.name, &usage.reference.text));
         }
     }
+    // Published projects have dozens of empty variables, which would bury the others.
+    lines.retain(|line| line.split_once('=').is_none_or(|(_, value)| !value.is_empty()));
     lines
 }

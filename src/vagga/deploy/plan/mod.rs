@@ -9,7 +9,7 @@
 //! | The Compose files and profiles | `compose_files` |
 //! | The services, jobs and commands | `selection`, `run_commands`, `jobs`, `job_times`, `replicas` |
 //! | The value of each variable | [`values`] |
-//! | The ports, and the public service | `ports`, `public_service`, `own_proxy`, `routes`, `loopback` |
+//! | The ports, and the public service | `ports`, `public_service`, `own_proxy`, `routes`, `loopback`, `local_urls` |
 //! | The isolation of services, and `host-gateway` | `networks` |
 //! | The readiness check and the update order | `readiness`, `update_order` |
 //! | Which services a rollback keeps | `data_store` |
@@ -33,6 +33,7 @@ mod first_release;
 mod first_start;
 mod job_times;
 pub mod jobs;
+mod local_urls;
 mod loopback;
 pub(crate) mod mounts;
 mod networks;

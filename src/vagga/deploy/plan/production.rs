@@ -15,8 +15,8 @@ use super::notes::PlanNotes;
 use super::problems::DeploymentProblems;
 use super::process::PlannedReleaseProcess;
 use super::{
-    caddy_address, data_store, declarations, development_server, first_start, jobs, loopback, mounts,
-    networks, own_proxy, ports, public_service, readiness, replicas, routes, traits, update_order,
+    caddy_address, data_store, declarations, development_server, first_start, jobs, local_urls, loopback,
+    mounts, networks, own_proxy, ports, public_service, readiness, replicas, routes, traits, update_order,
 };
 use crate::deploy_file::ApplicationDeployFile;
 use crate::known_programs::servers::RequiredServerArguments;
@@ -82,6 +82,7 @@ pub fn adapt(
         false => public_service::select(processes, context, problems),
     }
     routes::check(processes, context, problems);
+    local_urls::check(processes, context, problems);
     caddy_address::check(processes, context, problems);
     declarations::check_inputs(processes, problems);
     loopback::rewrite(processes, context);

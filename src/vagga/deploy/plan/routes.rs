@@ -159,7 +159,7 @@ fn closed_ports<'a>(
 }
 
 /// Returns whether a route to `service` would lead to the only port of `mapping`.
-fn is_main_port(service: &PlannedReleaseProcess, mapping: &ComposePortMapping) -> bool {
+pub fn is_main_port(service: &PlannedReleaseProcess, mapping: &ComposePortMapping) -> bool {
     mapping.protocol == "tcp"
         && service
             .record
@@ -282,12 +282,18 @@ fn add_command(target: &str, service: &PlannedReleaseProcess, context: &Deployme
     line
 }
 
+/// Returns the shortest domain of the application, preferably one of the public service.
+pub fn main_domain<'a>(context: &'a DeploymentContext) -> Option<&'a str> {
+    let domains = context.deployed.domains.iter();
+    let plain = domains.filter(|(domain, _)| !domain.contains(['/', '*']));
+    let main = plain.min_by_key(|(domain, service)| (!service.is_empty(), domain.len()));
+    main.map(|(domain, _)| domain.as_str())
+}
+
 /// Moves the host of a label, which is often a placeholder or a variable, below the application's domain.
 fn production_host(host: &str, is_main: bool, context: &DeploymentContext) -> String {
     let domains = &context.deployed.domains;
-    let plain = domains.iter().filter(|(domain, _)| !domain.contains(['/', '*']));
-    let main = plain.min_by_key(|(domain, service)| (!service.is_empty(), domain.len()));
-    let main = main.map_or("DOMAIN", |(domain, _)| domain);
+    let main = main_domain(context).unwrap_or("DOMAIN");
     if domains.contains_key(host) {
         return host.into();
     }
