@@ -54,20 +54,22 @@ response() { https alpha "https://$1" --no-fail --output /dev/null --write-out '
     local before login=(--user team:three-red-boats)
     before=$(instances 'web|db')
     prints "^$CLUSTER_NET.1$" https alpha https://shop.example.com/cgi-bin/visitor --header 'X-Forwarded-For: 192.0.2.7'
-    configure 'shop.example.com/cgi-bin/table: cache' 'blog.example.com: ""' <<YAML
+    configure 'shop.example.com/cgi-bin/table: cache' 'shop.example.com/api: web' 'blog.example.com: ""' <<YAML
 sites:
   blog.example.com: {redirect: shop.example.com}
   shop.example.com:
     passwords: {team: "$(python3 -W ignore -c 'import crypt; print(crypt.crypt("three-red-boats", "$2b$04$" + "a" * 21 + "e"))')"}
     trusted-proxies: [$CLUSTER_NET.0/24]
+    strip-prefixes: [/api]
     compress: true
     grpc: true
     caddy: |
       respond /private 403
 YAML
     within 30 prints '^308 https://shop.example.com/a\?b$' response 'blog.example.com/a?b'
-    for path in version 'cgi-bin/table?routed' private; do prints '^401' response "shop.example.com/$path"; done
+    for path in version api/version 'cgi-bin/table?routed' private; do prints '^401' response "shop.example.com/$path"; done
     prints '^one$' https alpha https://shop.example.com/version "${login[@]}"
+    prints '^one$' https alpha https://shop.example.com/api/version "${login[@]}"
     prints '^a row$' https alpha 'https://shop.example.com/cgi-bin/table?routed' "${login[@]}" --data 'a row'
     prints '^403' response shop.example.com/private "${login[@]}"
     prints '^192.0.2.7, ' https alpha https://shop.example.com/cgi-bin/visitor "${login[@]}" --header 'X-Forwarded-For: 192.0.2.7'

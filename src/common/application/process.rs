@@ -321,6 +321,9 @@ pub struct DeployedApplication {
     pub mount_kinds: MountKinds,
     /// The service of each domain. An empty name selects the release's web service.
     pub domains: BTreeMap<String, String>,
+    /// The keys of `domains` whose path the service does not get.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub stripped_routes: BTreeSet<String>,
     /// Whether the sandbox has `own-proxy`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_own_proxy: bool,

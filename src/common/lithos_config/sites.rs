@@ -23,6 +23,9 @@ keys! {
         /// Addresses or networks of the load balancers whose `X-Forwarded-*` headers are passed on.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         trusted_proxies: Vec<String>,
+        /// Paths of the domain's routes, such as `/api`, that are removed from a request before the service gets it.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        strip_prefixes: Vec<String>,
         /// Compresses text responses with zstd or gzip.
         #[serde(default)]
         compress: bool,

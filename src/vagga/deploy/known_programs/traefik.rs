@@ -1,5 +1,7 @@
 //! Reads the ports and routes that a service declares in Traefik's labels.
 
+use std::collections::BTreeMap;
+
 use vagga_compose::ComposeProject;
 use vagga_compose::model::ComposeService;
 use vagga_compose::model::differences::RefusedSetting;
@@ -26,6 +28,8 @@ pub struct ProxyLabels {
     pub unread_rules: Vec<(String, String)>,
     /// The middlewares and other rules that the cluster's proxy does not apply.
     pub access_rules: Vec<RefusedSetting>,
+    /// The name of the middleware for each path prefix that Traefik removes.
+    pub stripped_prefixes: BTreeMap<String, String>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -51,6 +55,18 @@ fn harmless_middlewares(project: &ComposeProject) -> Vec<String> {
     labels
         .filter_map(|(key, ..)| defined_harmless_middleware(&key).map(String::from))
         .collect()
+}
+
+/// Returns the list of prefixes of each middleware that strips them, by its name.
+fn stripping_middlewares(project: &ComposeProject) -> BTreeMap<String, &str> {
+    let labels = project.services.values().flat_map(|service| labels_of(service));
+    let definitions = labels.filter_map(|(key, value, _)| {
+        let name = key
+            .strip_prefix("traefik.http.middlewares.")?
+            .strip_suffix(".stripprefix.prefixes")?;
+        Some((name.to_owned(), value))
+    });
+    definitions.collect()
 }
 
 fn defined_harmless_middleware(key: &str) -> Option<&str> {
@@ -80,6 +96,7 @@ fn access_rule_names(key: &str, value: &str) -> Vec<String> {
 impl ProxyLabels {
     pub fn read(project: &ComposeProject, service: &ComposeService) -> ProxyLabels {
         let harmless = harmless_middlewares(project);
+        let stripping = stripping_middlewares(project);
         let labels = labels_of(service);
         let get = |key: &str| {
             labels
@@ -91,21 +108,23 @@ impl ProxyLabels {
         let is_enabled = get("traefik.enable").as_deref() != Some("false");
         let mut proxy = ProxyLabels::default();
         for (key, value, location) in &labels {
-            let rules = access_rule_names(key, value).into_iter();
-            proxy
-                .access_rules
-                .extend(
-                    rules
-                        .filter(|name| !harmless.contains(name))
-                        .map(|name| RefusedSetting {
-                            key: "labels".into(),
-                            value: Some(name),
-                            location: location.to_string(),
-                            consequence: "no proxy applies these rules, so everybody gets past their logins and IP restrictions",
-                            fix: "To keep a login, first set `passwords` under `sites` in the application's sandbox.",
-                            is_harmful: true,
-                        }),
-                );
+            for name in access_rule_names(key, value) {
+                match stripping.get(&name) {
+                    Some(prefixes) if key.ends_with(".middlewares") => {
+                        let paths = prefixes.split(',').map(|prefix| prefix.trim().trim_end_matches('/'));
+                        proxy.stripped_prefixes.extend(paths.map(|path| (path.into(), name.clone())));
+                    }
+                    None if !harmless.contains(&name) => proxy.access_rules.push(RefusedSetting {
+                        key: "labels".into(),
+                        value: Some(name),
+                        location: location.to_string(),
+                        consequence: "no proxy applies these rules, so everybody gets past their logins and IP restrictions",
+                        fix: "To keep a login, first set `passwords` under `sites` in the application's sandbox.",
+                        is_harmful: true,
+                    }),
+                    _ => {}
+                }
+            }
             if !is_enabled || !key.starts_with("traefik.") {
                 continue;
             }

@@ -78,6 +78,7 @@ pub fn check(
     }
     for service in services.clone() {
         check_ports(service, context, problems);
+        check_stripped_prefixes(service, context, problems);
     }
     if has_own_proxy || domains.is_empty() {
         return;
@@ -224,6 +225,38 @@ fn sandbox_hint(
             .unwrap_or(&context.file.application),
         entries.join(", ")
     )
+}
+
+/// Refuses each prefix that Traefik would remove, until the routes of `service` with that path remove it too.
+fn check_stripped_prefixes(
+    service: &PlannedReleaseProcess,
+    context: &DeploymentContext,
+    problems: &mut DeploymentProblems,
+) {
+    let name = &service.name;
+    for (prefix, middleware) in &service.proxy.stripped_prefixes {
+        let mut routes = domains_of(service, context);
+        routes.retain(|route| route.find('/').is_some_and(|start| route[start..] == *prefix));
+        if !routes.is_empty()
+            && routes
+                .iter()
+                .all(|route| context.deployed.stripped_routes.contains(*route))
+        {
+            continue;
+        }
+        let prefix = secret_reference::redact(prefix);
+        let domain = routes.first().and_then(|route| route.split('/').next());
+        let domain = domain.or(main_domain(context)).unwrap_or("DOMAIN");
+        problems.ask_to_accept(
+            context.file,
+            [format!("labels:{name}={middleware}")],
+            format!("{}: Traefik removes {prefix} from the paths that {name} gets, but production would not.", service.location()),
+            format!(
+                "Once {domain}{prefix} is a route to {name}, add this to the application's sandbox, and run `verwalter apply`:\n  \
+                 sites: {{{domain}: {{strip-prefixes: [{prefix}]}}}}"
+            ),
+        );
+    }
 }
 
 /// Returns a command or a comment for each missing route of Traefik's labels, by the entry that declines the route.

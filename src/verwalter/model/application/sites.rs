@@ -77,6 +77,14 @@ pub fn validate(
                 "sites: {domain:?} is not a domain of this application; add it to `application.domains`, or correct the name"
             ));
         }
+        let is_route =
+            |path: &&String| path.starts_with('/') && routes.contains_key(&format!("{domain}{path}"));
+        if let Some(path) = site.strip_prefixes.iter().find(|path| !is_route(path)) {
+            return Err(format!(
+                "sites: {domain}: strip-prefixes: {path:?} is not the path of a route; write a path such as /api, and add \
+                 {domain}/api to `application.domains`"
+            ));
+        }
         validate_site(domain, site).map_err(|problem| format!("sites: {domain}: {problem}"))?;
     }
     Ok(())
@@ -147,7 +155,7 @@ mod tests {
                 .unwrap_or_default()
         };
         let hash = format!("$2a$14${}", "x".repeat(53));
-        let valid = json!({"redirect": "b.org", "passwords": {"ada@a.org": hash}, "trusted_proxies": ["::1", "10.0.0.0/8"]});
+        let valid = json!({"redirect": "b.org", "passwords": {"ada@a.org": hash}, "trusted_proxies": ["::1", "10.0.0.0/8"], "strip_prefixes": ["/api/v1.2"]});
         assert_eq!(check("a.org/api/v1.2", json!({"a.org": valid})), "");
         for route in [
             "a.org/",
@@ -168,6 +176,8 @@ mod tests {
             (json!({"certificate": "x", "private_key": "hunter2"}), "encrypted"),
             (json!({"certificate": "x", "private_key": "v2:x"}), "PEM format"),
             (json!({"redirect": "a.org"}), "to itself"),
+            (json!({"strip_prefixes": ["/docs"]}), "not the path of a route"),
+            (json!({"strip_prefixes": [""]}), "not the path of a route"),
             (json!({"passwords": {"a b": hash}}), "invalid user"),
             (json!({"passwords": {"ada": "hunter2"}}), "not a bcrypt hash"),
             (

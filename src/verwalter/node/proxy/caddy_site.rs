@@ -1,7 +1,8 @@
 //! Generates the Caddy directives of one domain: its settings and routes.
 //!
 //! The routes use matchers instead of `handle` blocks. Caddy would run such a block before the owner's own
-//! directives, such as `respond`, which would then have no effect.
+//! directives, such as `respond`, which would then have no effect. Only a route that strips its prefix has a block,
+//! because the other routes and the owner's access rules must see the original path.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -110,16 +111,22 @@ fn route_directives(
         let service = network.services.get(service);
         match service.and_then(|service| Some((service, service.port?))) {
             Some((service, port)) => {
+                let is_stripped = site.strip_prefixes.iter().any(|prefix| prefix == path);
                 let proxy = RouteProxy {
                     number,
-                    condition: &condition,
+                    condition: if is_stripped { "" } else { &condition },
                     address: SocketAddrV4::new(service.address, port),
                     stops_first: service.stops_first,
                     site,
                     is_behind_proxy: listener.is_behind_proxy(),
                 };
-                text += &proxy.first_attempt();
-                repetitions += &proxy.repetition();
+                let wrap = |name: &str, proxies: String| match is_stripped && !proxies.is_empty() {
+                    true => stripping_route(&format!("{name}{number}"), &condition, path, &proxies),
+                    false => proxies,
+                };
+                text += &wrap("strip", proxy.first_attempt());
+                // Caddy restores the original path for `handle_errors`.
+                repetitions += &wrap("strip_again", proxy.repetition());
             }
             None => {
                 let (definition, name) = matcher(&format!("route{number}"), &condition);
@@ -133,6 +140,13 @@ fn route_directives(
         text += &block("handle_errors", &repetitions);
     }
     text
+}
+
+/// Removes `prefix` from the requests that match `condition`, and passes them to `proxies`. Traefik sets the same header.
+fn stripping_route(name: &str, condition: &str, prefix: &str, proxies: &str) -> String {
+    let (definition, name) = matcher(name, condition);
+    let body = format!("uri strip_prefix {prefix}\nrequest_header X-Forwarded-Prefix {prefix}\n{proxies}");
+    definition + &block(&format!("route {}", name.trim_end()), &body)
 }
 
 /// Returns the definition of a named matcher, and its name with a trailing space. Without conditions, both are empty.

@@ -78,6 +78,15 @@ pub fn describe(process: &mut ImageDistributionProcess, application: &str) -> Di
         domains: settings
             .map(|settings| settings.domains.clone())
             .unwrap_or_default(),
+        stripped_routes: settings
+            .into_iter()
+            .flat_map(|settings| &settings.sites)
+            .flat_map(|(domain, site)| {
+                site.strip_prefixes
+                    .iter()
+                    .map(move |path| format!("{domain}{path}"))
+            })
+            .collect(),
         has_own_proxy: settings.is_some_and(|settings| settings.own_proxy),
         has_other_sites: process
             .applications
