@@ -351,3 +351,16 @@ YAML
     has "$stderr" 'port web:22/tcp, route: port 2222 of the nodes'
     sees web https://shop.example.com
 }
+
+@test "a service name with a dot or a capital stays a host name and a key of the deploy file" {
+    compose_project <<'YAML'
+services:
+  shop.test: {build: ., ports: ["8080:80"]}
+  queueWorker: {build: ., depends_on: [shop.test]}
+YAML
+    printf '%s\n' 'instances: {queueWorker: 2}' 'public: shop.test' 'jobs: [shop.test true]' > shop.deploy.yaml
+    commit
+    deploy
+    released '[p["shop-test"]["traits"]["aliases"], p["queueworker"]["after"], p["queueworker"]["instances"], p["shop-test-true"]["kind"]]' \
+        '[["shop.test"], ["shop-test"], 2, "job"]'
+}

@@ -392,6 +392,20 @@ pub fn is_process_name(name: &str) -> bool {
             .all(|byte| is_alphanumeric(byte) || b"_-".contains(&byte))
 }
 
+/// Returns the name that `service` has in production, such as `shop-test` for `Shop.test`. The number of an instance, as
+/// in `web.0`, stays.
+pub fn process_name(service: &str) -> String {
+    let convert = |name: &str| name.to_ascii_lowercase().replace('.', "-");
+    match service.rsplit_once('.') {
+        Some((name, number)) if number.parse::<u32>().is_ok() => format!("{}.{number}", convert(name)),
+        _ => convert(service),
+    }
+}
+
+pub fn process_names(services: &[String]) -> Vec<String> {
+    services.iter().map(|service| process_name(service)).collect()
+}
+
 /// Returns the name under which lithos runs the scheduled runs of `command`.
 pub fn scheduled_run_name(command: &str) -> String {
     let max_length = MAX_PROCESS_NAME_BYTES - SCHEDULED_RUN_SUFFIX.len();
@@ -537,6 +551,15 @@ mod tests {
             );
         }
         assert_eq!(problem(json!({"web-2_a": {"environ": {"A": "\"{$x}\n"}}})), None);
+    }
+
+    #[test]
+    fn a_process_name_has_neither_dots_nor_capitals() {
+        let names = ["web_1", "queueWorker", "shop.test", "shop.test.2", "@requests"];
+        assert_eq!(
+            names.map(process_name),
+            ["web_1", "queueworker", "shop-test", "shop-test.2", "@requests"]
+        );
     }
 
     #[test]

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use common::application::process::{process_name, process_names};
 use common::config::keys::{HasConfigSchema, keys};
 use common::config::number;
 use common::config::problem::ConfigErrorStage;
@@ -101,6 +102,30 @@ impl ApplicationDeployConfig {
     /// Returns the entries that run before a rollout.
     pub fn job_entries(&self) -> impl Iterator<Item = &String> {
         self.setup.iter().chain(&self.jobs).chain(&self.setup_after_jobs)
+    }
+
+    /// Replaces the project's name of each service with its name in production.
+    fn with_process_names(self) -> Self {
+        fn rename<T>(values: BTreeMap<String, T>) -> BTreeMap<String, T> {
+            values
+                .into_iter()
+                .map(|(name, value)| (process_name(&name), value))
+                .collect()
+        }
+        ApplicationDeployConfig {
+            instances: rename(self.instances),
+            extra_variables: rename(self.extra_variables),
+            run: rename(self.run),
+            timeout: rename(self.timeout),
+            ports: rename(self.ports),
+            data_stores: rename(self.data_stores),
+            memory: rename(self.memory),
+            public: self.public.as_deref().map(process_name),
+            once: process_names(&self.once),
+            replicated: process_names(&self.replicated),
+            start_first: process_names(&self.start_first),
+            ..self
+        }
     }
 
     /// Adds `entries` to `ignore`. They replace an entry that has only their kind, because that one accepts nothing.
@@ -312,6 +337,7 @@ impl ApplicationDeployFile {
     pub fn parse(&self, bytes: &[u8]) -> Result<ApplicationDeployConfig, VaggaError> {
         migrate::parse_deploy_file(&self.name, bytes)
             .decode(&ApplicationDeployConfig::KIND)
+            .map(ApplicationDeployConfig::with_process_names)
             .map_err(|problems| problems_to_failure(&problems))
     }
 

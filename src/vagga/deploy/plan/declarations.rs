@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use common::application::process::process_name;
 use common::service::{Pid1Mode, RootfsWriteMode};
 use vagga_base::hostname::{HOST_GATEWAY, is_hostname};
 use vagga_compose::model::differences::RefusedSetting;
@@ -103,6 +104,12 @@ pub fn apply_host_names(processes: &mut [PlannedReleaseProcess]) {
     for process in processes {
         let own = aliases.iter().filter(|(_, service)| **service == process.name);
         process.record.aliases = own.map(|(alias, _)| alias.clone()).collect();
+        // The other services use the name from the project.
+        let original = process
+            .child
+            .clone()
+            .filter(|name| *name != process.name && process.is_service());
+        process.record.aliases.extend(original);
         let Some(network) = &process.info.network else {
             continue;
         };
@@ -125,7 +132,8 @@ pub fn check(
     problems: &mut DeploymentProblems,
 ) {
     let deployed = Vec::from_iter(processes.iter().filter_map(|process| process.declared()));
-    for (name, service) in &project.compose.services {
+    for service in project.compose.services.values() {
+        let name = &process_name(&service.name);
         let is_expected =
             !deployed.is_empty() && service.is_active && file.config.instances.get(name) != Some(&0);
         if let (Some(reason), true) = (service.skip_reason(), is_expected) {

@@ -14,7 +14,7 @@
 use std::collections::BTreeSet;
 
 use common::application::job_schedule;
-use common::application::process::{ReleaseProcessKind, is_process_name};
+use common::application::process::{ReleaseProcessKind, is_process_name, process_name, process_names};
 use common::escape::shell_quote_if_needed;
 use vagga_base::failure::VaggaError;
 use vagga_project::config::{
@@ -188,7 +188,9 @@ impl<'a> ReleasePlanner<'a, '_> {
                     .with_hint(hint)
                     .into());
             }
-            ProjectCommandConfig::Supervise(group) => group.children.keys().cloned().collect(),
+            ProjectCommandConfig::Supervise(group) => {
+                group.children.keys().map(|name| process_name(name)).collect()
+            }
             _ => Vec::new(),
         };
         if !self.visited.insert(name) {
@@ -210,7 +212,7 @@ impl<'a> ReleasePlanner<'a, '_> {
                     let mut process = self.group_member(name, (child, group), info);
                     let own = self.add_prerequisites(&info.common.prerequisites)?;
                     process.release.after =
-                        [after.clone(), own, info.dependencies.all().cloned().collect()].concat();
+                        [after.clone(), own, process.info.dependencies.all().cloned().collect()].concat();
                     self.add(process)?;
                 }
             }
@@ -259,7 +261,15 @@ impl<'a> ReleasePlanner<'a, '_> {
             true => ReleaseProcessKind::Job,
             false => ReleaseProcessKind::Service,
         };
-        let mut process = PlannedReleaseProcess::new(child.0, command, kind, info);
+        let mut process = PlannedReleaseProcess::new(&process_name(child.0), command, kind, info);
+        let dependencies = &mut process.info.dependencies;
+        for names in [
+            &mut dependencies.after,
+            &mut dependencies.after_start,
+            &mut dependencies.restart_with,
+        ] {
+            *names = process_names(names);
+        }
         process.child = Some(child.0.into());
         process.requests_healthcheck = is_healthcheck_requested(child.0, info, child.1);
         let compose = &self.project.compose;
@@ -314,7 +324,7 @@ impl<'a> ReleasePlanner<'a, '_> {
         {
             let name = &process.name;
             let mut listed = config.job_entries().chain(config.schedule.keys());
-            if !config.instances.contains_key(name) && !listed.any(|entry| entry == name) {
+            if !config.instances.contains_key(name) && !listed.any(|entry| process_name(entry) == *name) {
                 process.release.kind = ReleaseProcessKind::Job;
                 self.notes.info(format!(
                     "{name} runs as a job, because it has `restart: \"no\"`; if it never exits, add \
@@ -334,9 +344,12 @@ impl<'a> ReleasePlanner<'a, '_> {
         let name = &process.name;
         let problem = match self.processes.iter().find(|other| other.name == *name) {
             Some(other) => format!("both {} and {} define it", other.command, process.command),
+            None if process.child.is_none() && process_name(name) != *name => {
+                "the name of a command can have neither dots nor capitals".into()
+            }
             None if !is_process_name(name) => {
-                "its name must consist of at most 48 lowercase letters, digits, \
-                \"-\" and \"_\", and start with a letter or digit"
+                "its name must consist of at most 48 letters, digits, \".\", \"-\" and \"_\", start with a \
+                letter or digit, and not end like \"web.1\""
                     .into()
             }
             None => {
@@ -386,9 +399,9 @@ impl<'a> ReleasePlanner<'a, '_> {
                 let ServiceCommandConfig::Command(info) = definition else {
                     continue;
                 };
-                if sources.iter().all(|source| source.name != *child) {
+                if sources.iter().all(|source| source.name != process_name(child)) {
                     let mut process = self.group_member(name, (child, group), info);
-                    process.release.after = info.dependencies.all().cloned().collect();
+                    process.release.after = process.info.dependencies.all().cloned().collect();
                     sources.push(process);
                 }
             }
@@ -409,19 +422,23 @@ impl<'a> ReleasePlanner<'a, '_> {
             let job = parse()?;
             let sources = self.job_sources();
             let known = Vec::from_iter(sources.iter().map(|source| source.name.as_str()));
-            file.check_name(path, "service", &job.service, &known)?;
+            let name = process_name(&job.service);
+            file.check_name(path, "service", &name, &known)?;
             if job.command_words().is_empty() {
                 return Err(file
                     .error(path, "a job without an entry point needs a command")
                     .into());
             }
-            if let Some(service) = sources.into_iter().find(|source| source.name == job.service) {
+            if let Some(service) = sources.into_iter().find(|source| source.name == name) {
                 self.add_service_job(service, &job)?;
             }
             return Ok(self.convert(self.processes.len() - 1, kind));
         }
         let words: Vec<&str> = entry.split_whitespace().collect();
         let (first, arguments) = words.split_first().unwrap_or((&"", &[]));
+        let service_name = process_name(first);
+        let is_command = self.commands().any(|(name, _)| name == *first);
+        let first = if is_command { first } else { &service_name.as_str() };
         let sources = self.job_sources();
         let mut known = BTreeSet::from_iter(sources.iter().map(|source| source.name.as_str()));
         known.extend(self.commands().map(|(name, _)| name));
@@ -566,28 +583,35 @@ impl<'a> ReleasePlanner<'a, '_> {
     }
 
     /// Returns the Compose services that cannot run. `declarations` reports them with the reason.
-    fn skipped_services(&self) -> impl Iterator<Item = &'a str> + '_ {
-        let skipped = self
-            .project
+    fn skipped_services(&self) -> Vec<String> {
+        let services = self.project.compose.services.values();
+        let skipped = services.filter(|service| service.is_active && service.skip_reason().is_some());
+        skipped.map(|service| process_name(&service.name)).collect()
+    }
+
+    fn compose_services(&self) -> Vec<String> {
+        self.project
             .compose
             .services
-            .iter()
-            .filter(|(_, service)| service.is_active && service.skip_reason().is_some());
-        skipped.map(|(name, _)| name.as_str())
+            .keys()
+            .map(|name| process_name(name))
+            .collect()
     }
 
     fn apply_instances(&mut self) -> Result<(), Refusal> {
         let file = self.file;
         let config = &self.file.config;
+        let skipped = self.skipped_services();
+        let compose_services = self.compose_services();
         let mut services = self.names(|process| process.is_service());
-        services.extend(self.skipped_services());
+        services.extend(skipped.iter().map(String::as_str));
         for (name, count) in &config.instances {
             // A count of 0 can also leave out a job, or a Compose service that vagga cannot run.
             let mut known = self.names(|process| process.is_service() || *count == 0);
             if *count == 0 {
-                known.extend(self.project.compose.services.keys().map(String::as_str));
+                known.extend(compose_services.iter().map(String::as_str));
             }
-            known.extend(self.skipped_services());
+            known.extend(skipped.iter().map(String::as_str));
             file.check_name(&["instances", name], "service", name, &known)?;
         }
         for name in config.ports.keys() {
@@ -729,21 +753,18 @@ impl<'a> ReleasePlanner<'a, '_> {
             start_first: _,
             include: _,
         } = &file.config;
+        let skipped = self.skipped_services();
+        let compose_services = self.compose_services();
         let mut known = self.names(|_| true);
         known.extend(instances.keys().map(String::as_str));
-        known.extend(self.skipped_services());
+        known.extend(skipped.iter().map(String::as_str));
         let run_names = run.keys().map(|name| ("run", name));
         for (key, name) in run_names.chain(memory.keys().map(|name| ("memory", name))) {
             file.check_name(&[key, name], "service or command", name, &known)?;
         }
         // A job has the variables of the service that it comes from.
         let mut receivers = self.names(|process| !process.is_copy());
-        receivers.extend(
-            instances
-                .keys()
-                .chain(self.project.compose.services.keys())
-                .map(String::as_str),
-        );
+        receivers.extend(instances.keys().chain(&compose_services).map(String::as_str));
         let receivers = Vec::from_iter(BTreeSet::from_iter(receivers));
         for (service, names) in extra_variables {
             let path = ["extra-variables", service];

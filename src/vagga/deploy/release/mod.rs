@@ -20,6 +20,7 @@ mod running_commit;
 use std::collections::BTreeMap;
 
 use common::application::process::DeployedApplication;
+use common::application::process::process_names;
 use common::application::pulled_images::CheckoutFindings;
 use sys::process::ChildWaitStatus;
 use vagga_base::failure::{VaggaError, exit};
@@ -82,6 +83,7 @@ pub fn deploy(
     let mut interview = DeploymentInterview::new(project, application, verwalter, is_first_release, may_ask);
     interview.accepted_once = accepted;
     let is_detailed = is_dry_run || options.verbose;
+    let services = process_names(&options.services);
     let mut deployment = Deployment {
         notes: KnownNotes::load(
             &ProjectStorage::open(project)?,
@@ -95,8 +97,8 @@ pub fn deploy(
         copy,
         deployed,
         mode,
-        pull: options.pull.then_some(&options.services),
-        recreated: options.force_recreate.then_some(&options.services),
+        pull: options.pull.then_some(&services),
+        recreated: options.force_recreate.then_some(&services),
         accepted_pulls: Vec::new(),
         moved_tags: MovedTags::default(),
         preload: None,

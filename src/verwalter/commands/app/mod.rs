@@ -29,6 +29,7 @@ use common::application::cluster_settings::ClusterSettings;
 use common::application::command_line::{
     ApplicationCommand, ClusterAccess, ListOptions, LogsOptions, RollbackOptions,
 };
+use common::application::process::{process_name, process_names};
 use common::cli::log_period::LogPeriod;
 use verwalter_model::distribution::accept::DiskSpaceReserve;
 use verwalter_model::distribution::manifest::is_application_name;
@@ -57,9 +58,15 @@ const DEFAULT_TAIL_LINES: usize = 100;
 pub fn main() -> i32 {
     run_command(&TOOL, |command| match command {
         AppCommand::Ps(command) => run(command, print_processes),
-        AppCommand::Top(command) => run(command, top::run),
+        AppCommand::Top(command) => run(command, |target, mut options| {
+            options.services = process_names(&options.services);
+            top::run(target, options)
+        }),
         AppCommand::Releases(command) => run(command, print_releases),
-        AppCommand::Logs(command) => run(command, print_logs),
+        AppCommand::Logs(command) => run(command, |target, mut options| {
+            options.names = process_names(&options.names);
+            print_logs(target, options)
+        }),
         AppCommand::Run(command) => run(command, |target, options| {
             run::run(
                 target,
@@ -70,33 +77,48 @@ pub fn main() -> i32 {
         }),
         AppCommand::Exec(command) => run(command, |target, options| {
             let arguments = [vec![options.program], options.arguments].concat();
-            run::exec(target, &options.service, &arguments, options.overrides.resolve())
+            run::exec(
+                target,
+                &process_name(&options.service),
+                &arguments,
+                options.overrides.resolve(),
+            )
         }),
         AppCommand::PortForward(command) => run(command, |target, options| {
             let connect = || Ok(target.connection.clone());
-            port_forward::run(&target.application, &options.service, &options.ports, connect)
+            port_forward::run(
+                &target.application,
+                &process_name(&options.service),
+                &options.ports,
+                connect,
+            )
         }),
         AppCommand::Rollback(command) => run(command, roll_back),
         AppCommand::Cancel(command) => run(command, |target, options| {
             redeploy::run(
                 &deployment(target, options.wait)?,
-                RedeployAction::Cancel(options.job),
+                RedeployAction::Cancel(options.job.as_deref().map(process_name)),
             )
         }),
         AppCommand::Restart(command) => run(command, |target, options| {
             redeploy::run(
                 &deployment(target, options.wait)?,
-                RedeployAction::Restart(options.service),
+                RedeployAction::Restart(options.service.as_deref().map(process_name)),
             )
         }),
         AppCommand::Stop(command) => run(command, |target, options| {
-            stop::set_stopped(target, deployment(target, options.wait)?, &options.services, true)
+            stop::set_stopped(
+                target,
+                deployment(target, options.wait)?,
+                &process_names(&options.services),
+                true,
+            )
         }),
         AppCommand::Start(command) => run(command, |target, options| {
             stop::set_stopped(
                 target,
                 deployment(target, options.wait)?,
-                &options.services,
+                &process_names(&options.services),
                 false,
             )
         }),

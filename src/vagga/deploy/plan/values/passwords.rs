@@ -6,6 +6,7 @@
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
+use common::application::process::process_name;
 use common::escape::{percent_decode, percent_encode, shell_quote_if_needed};
 use vagga_project::config::VaggaVolumeConfig;
 
@@ -156,8 +157,9 @@ impl<'a> PasswordLinks<'a> {
 
     /// Returns whether `host` can be the address of the service that has `variable`.
     pub fn is_at_host(&self, variable: &DeployedVariable, host: &str) -> bool {
-        if self.processes.iter().any(|process| process.name == host) {
-            return self.process(variable).name == host;
+        let name = process_name(host);
+        if self.processes.iter().any(|process| process.name == name) {
+            return self.process(variable).name == name;
         }
         // The host may be an alias or a loopback address.
         self.is_in_database(variable) && (!host.contains('.') || host == "127.0.0.1")

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use common::application::process::process_name;
 use vagga_base::failure::VaggaError;
 use vagga_base::fetch::digest::hash_strings;
 use vagga_compose::ComposeProject;
@@ -209,7 +210,7 @@ impl<'a> ProductionValues<'a> {
         let has_own_command = process
             .child
             .as_ref()
-            .is_some_and(|name| self.file.config.run.contains_key(name));
+            .is_some_and(|name| self.file.config.run.contains_key(&process_name(name)));
         let is_replaced = |usage: &VariableUse| match &usage.variable {
             // An empty entry does not satisfy `NAME=${NAME:?}`.
             Some(name) => self
@@ -259,8 +260,8 @@ impl<'a> ProductionValues<'a> {
     pub fn service_names(&self) -> Vec<String> {
         let names = self.production.services.keys();
         names
-            .filter(|name| self.file.config.instances.get(*name) != Some(&0))
-            .cloned()
+            .map(|name| process_name(name))
+            .filter(|name| self.file.config.instances.get(name) != Some(&0))
             .collect()
     }
 

@@ -16,6 +16,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use common::application::process::process_name;
 use common::config::suggest;
 use vagga_base::failure::{VaggaError, exit};
 use vagga_compose::model::usage::{VariableNeed, VariableUse};
@@ -249,7 +250,7 @@ fn names_of_omitted_services<'a>(project: &'a VaggaProject, file: &ApplicationDe
             continue;
         };
         for (name, service) in &group.children {
-            if file.config.instances.get(name) == Some(&0) {
+            if file.config.instances.get(&process_name(name)) == Some(&0) {
                 let info = service.info();
                 let container = project.config.containers.get(&info.container);
                 let shared = container
