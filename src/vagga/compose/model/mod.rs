@@ -22,6 +22,7 @@ pub mod ports;
 mod privileges;
 pub mod secrets;
 mod service;
+mod shared_names;
 pub(crate) mod spec;
 pub mod usage;
 mod volumes;

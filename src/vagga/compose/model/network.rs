@@ -38,7 +38,9 @@ impl SpecReader<'_> {
                 self.note(ConfigImportWarning::new(mode_location, text).unsupported("network_mode", None));
             }
         }
-        for name in &service.external_networks {
+        let document = self.source.document;
+        let external = service.external_networks.iter();
+        for name in external.filter(|key| definition(document, key).is_some_and(is_external)) {
             let location = service.key_location("networks").unwrap_or(&service.location);
             let text = format!(
                 "networks: {name} has only this project's services; to reach a service of another project, publish its \
@@ -46,7 +48,6 @@ impl SpecReader<'_> {
             );
             self.note(ConfigImportWarning::new(location, text).unsupported("networks", Some(name)));
         }
-        let document = self.source.document;
         let is_internal =
             |key: &String| definition(document, key).is_some_and(|network| network.has_flag("internal"));
         let networks = &service.networks;
@@ -133,9 +134,11 @@ pub(super) fn read_networks(
 }
 
 pub(super) fn external_networks(document: &ComposeYamlNode, networks: &[String]) -> Vec<String> {
+    let can_be_shared =
+        |network: &ComposeYamlNode| is_external(network) || network.get_text("name").is_some();
     let external = networks
         .iter()
-        .filter(|key| definition(document, key).is_some_and(is_external));
+        .filter(|key| definition(document, key).is_some_and(can_be_shared));
     external.cloned().collect()
 }
 
@@ -174,19 +177,19 @@ fn read_extra_hosts(item: &ComposeYamlNode) -> Vec<Checked<(String, String)>> {
 
 /// Returns the keys of the networks that the service `item` joins. Keys with the same `name` are one network.
 fn joined_networks(document: &ComposeYamlNode, item: &ComposeYamlNode) -> Vec<String> {
-    let definitions = document.get_entries("networks");
-    let first_key = |key: String| {
-        let name = definition(document, &key).and_then(|network| network.get_text("name"));
-        let mut same = definitions
-            .iter()
-            .filter(|(_, other)| name.is_some() && other.get_text("name") == name);
-        same.next().map_or(key, |(first, _)| first.clone())
-    };
     let mut keys = BTreeSet::from_iter(item.get_pairs("networks").into_iter().map(|(key, ..)| key));
     if keys.is_empty() {
         keys.insert("default".into());
     }
-    keys.into_iter().map(first_key).collect()
+    keys.iter().map(|key| network_key(document, key)).collect()
+}
+
+/// Returns the first key that stands for the same network as `key`.
+pub(super) fn network_key(document: &ComposeYamlNode, key: &str) -> String {
+    let name = definition(document, key).and_then(|network| network.get_text("name"));
+    let mut definitions = document.get_entries("networks").iter();
+    let same = definitions.find(|(_, other)| name.is_some() && other.get_text("name") == name);
+    same.map_or(key, |(first, _)| first).into()
 }
 
 fn definition<'a>(document: &'a ComposeYamlNode, key: &str) -> Option<&'a ComposeYamlNode> {

@@ -48,7 +48,7 @@ pub struct ComposeService {
     /// The networks that the service joins. With `network_mode: none`, it has one to itself. The list is empty for the
     /// network of the host or of another container.
     pub(super) networks: Vec<String>,
-    /// The `external` ones among `networks`.
+    /// The `networks` that other projects can join under Docker, because they are `external` or have a `name`.
     pub external_networks: Vec<String>,
     /// The entries of `ports` as they are written. `spec` has the host ports that development has assigned.
     pub ports: Vec<PortEntry>,

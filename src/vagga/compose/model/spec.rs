@@ -94,6 +94,7 @@ impl SpecReader<'_> {
                 .dropped_inputs
                 .extend_from_slice(&build.dropped_inputs);
         }
+        self.check_shared_names();
         keys::find_unsupported(self.source, item, &mut self.differences);
         (spec, self.differences)
     }
