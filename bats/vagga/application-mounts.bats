@@ -364,3 +364,17 @@ YAML
     released '[p["shop-test"]["traits"]["aliases"], p["queueworker"]["after"], p["queueworker"]["instances"], p["shop-test-true"]["kind"]]' \
         '[["shop.test"], ["shop-test"], 2, "job"]'
 }
+
+@test "a mount of /etc/localtime gives a service the time zone of its host, unless it sets TZ" {
+    [ -f /etc/localtime ] || skip "needs /etc/localtime"
+    compose_project <<'YAML'
+services:
+  web: {build: ., ports: ["8080:80"], volumes: ["/etc/localtime:/etc/localtime:ro", "/etc/timezone:/etc/timezone:ro"]}
+  cron: {build: ., environment: [TZ=UTC], volumes: ["/etc/localtime:/etc/localtime"]}
+YAML
+    commit
+    [ "$(vagga run -T web md5sum /etc/localtime)" = "$(md5sum /etc/localtime)" ]
+    deploy
+    container_file web | grep -E '^timezone: "?host'
+    [[ "$(container_file cron)" != *timezone* ]]
+}

@@ -29,7 +29,7 @@ pub use self::lifecycle::{
 pub use self::network::ServiceNetworkConfig;
 pub use self::privileges::ServicePrivileges;
 pub use self::volume::{
-    PersistentVolumeOptions, SnapshotVolumeOptions, TmpfsVolumeOptions, VaggaVolumeConfig,
+    PersistentVolumeOptions, SnapshotVolumeOptions, TIME_ZONE_FILES, TmpfsVolumeOptions, VaggaVolumeConfig,
 };
 pub use self::watch::ServiceWatchRule;
 use crate::config::keys::{keys, split};
@@ -166,6 +166,8 @@ pub struct ProductionSettings {
     pub pids_limit: Option<u64>,
     /// Overrides `write_mode`. Development needs a writable root for the volumes that an image declares.
     pub has_read_only_root: bool,
+    /// Whether the process gets the time zone of its node.
+    pub has_host_time_zone: bool,
     pub hostname: Option<String>,
     /// The addresses of hosts outside the application, by name.
     pub extra_hosts: BTreeMap<String, String>,

@@ -7,6 +7,9 @@ use crate::config::keys::keys;
 use crate::config::schema::{ConfigPathConstraint, ConfigValueSchema, MODE, YamlMappingKeyConstraint};
 use crate::lithos_config::container::{SUBDIRS, TmpfsSubdirConfig};
 
+/// The files that select the host's time zone. A service can mount them without the user's permission.
+pub const TIME_ZONE_FILES: [&str; 2] = ["/etc/localtime", "/etc/timezone"];
+
 const FILES: ConfigValueSchema = ConfigValueSchema::Map(
     YamlMappingKeyConstraint::Path(ConfigPathConstraint::Relative),
     &ConfigValueSchema::Nullable(&ConfigValueSchema::Text),
@@ -36,6 +39,13 @@ keys! {
         Container(String),
         /// A directory whose data is kept between runs, in `.vagga/.volumes`.
         Persistent(PersistentVolumeOptions),
+    }
+}
+
+impl VaggaVolumeConfig {
+    /// Returns whether this volume mounts one of the [`TIME_ZONE_FILES`].
+    pub fn is_host_time_zone(&self) -> bool {
+        matches!(self, VaggaVolumeConfig::BindRO(path) if TIME_ZONE_FILES.iter().any(|file| path.as_os_str() == *file))
     }
 }
 

@@ -4,14 +4,12 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
+use common::service::TIME_ZONE_FILES;
+
 use super::ModelSource;
 use crate::Checked;
 use crate::load::paths::project_relative;
 use crate::load::tree::ComposeYamlNode;
-
-/// Host files whose bind mounts are dropped silently, because every container already has them or they only
-/// set the time zone.
-const IGNORED_HOST_FILES: [&str; 3] = ["/etc/localtime", "/etc/timezone", "/etc/resolv.conf"];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MountKind {
@@ -65,15 +63,15 @@ impl ComposeMount {
         Ok(mount)
     }
 
-    /// Returns whether the mount is dropped without a warning.
-    pub fn is_ignored_host_file(&self) -> bool {
-        IGNORED_HOST_FILES.contains(&self.source.as_str())
+    /// Returns whether the mount gives the service the host's time zone.
+    pub(super) fn is_time_zone(&self) -> bool {
+        TIME_ZONE_FILES.contains(&self.source.as_str()) && self.target == Path::new(&self.source)
     }
 
     /// Returns the source if it is a host path outside the project that the service may depend on.
     pub fn host_path(&self) -> Option<PathBuf> {
         let is_outside = self.kind == MountKind::Bind && project_relative(&self.source).is_none();
-        (is_outside && !self.is_ignored_host_file()).then(|| Path::new(&self.source).components().collect())
+        (is_outside && !self.is_time_zone()).then(|| Path::new(&self.source).components().collect())
     }
 }
 

@@ -119,9 +119,14 @@ impl SpecReader<'_> {
             (MountKind::NamedVolume, _) => {
                 Some(persistent(volume_name(mount, &mut note), mount.is_read_only))
             }
+            (MountKind::Bind, _) if mount.is_time_zone() => {
+                // Many distributions have no /etc/timezone. A release must not depend on the workstation.
+                let is_deployment = self.source.variables.context.host.is_deployment;
+                (is_deployment || mount.target.is_file()).then(|| bind(mount.source.clone(), true))
+            }
             (MountKind::Bind, _) => {
                 let source = bind_source(&mount.source, &self.source.variables.context.host);
-                if source.is_none() && !mount.is_ignored_host_file() {
+                if source.is_none() {
                     note("volumes", outside_project_note(&mount.source));
                 }
                 source.map(|path| bind(path, mount.is_read_only))

@@ -102,6 +102,7 @@ pub fn container_file(
             ProductionSettings {
                 cpu_percent,
                 pids_limit,
+                has_host_time_zone,
                 hostname,
                 extra_hosts,
                 host_aliases,
@@ -207,6 +208,7 @@ pub fn container_file(
             max: if is_daemon { MAX_RESTART_DELAY_MS } else { 0 },
             ..RestartBackoffConfig::default()
         },
+        timezone: (*has_host_time_zone && !file.environ.contains_key("TZ")).then(|| "host".into()),
         cpu_quota: *cpu_percent,
         pids_limit: *pids_limit,
         rlimits: ulimits.clone(),

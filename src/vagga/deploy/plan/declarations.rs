@@ -55,6 +55,11 @@ fn adapt_spec(project: &VaggaProject, process: &mut PlannedReleaseProcess) -> Ve
         let own = std::mem::replace(volumes, container.volumes.clone());
         volumes.extend(own);
     }
+    let mounts_time_zone = volumes.values().any(VaggaVolumeConfig::is_host_time_zone);
+    volumes.retain(|_, volume| !volume.is_host_time_zone());
+    // `TZ` takes precedence over the files.
+    let has_variable = process.release.variables().any(|(name, _)| name == "TZ");
+    production.has_host_time_zone = mounts_time_zone && !has_variable;
     let mut keys = Vec::new();
     // A Compose service keeps its `ulimits`, and `values` unsets its variables.
     if process.compose.is_none() {

@@ -290,6 +290,9 @@ fn mount(
     Ok(match volume {
         VaggaVolumeConfig::Tmpfs(options) => tmpfs(target, options),
         VaggaVolumeConfig::BindRW(path) => writable_bind(target, bind_source(path, sources)?, sources),
+        VaggaVolumeConfig::BindRO(path) if volume.is_host_time_zone() => {
+            bind(BindMountSource::Host(path.clone()), false)
+        }
         VaggaVolumeConfig::BindRO(path) => {
             let source = bind_source(path, sources)?;
             let storage = match &source {
