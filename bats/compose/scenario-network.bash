@@ -31,6 +31,7 @@ fetch='for host in site shop-site www.shop.test front linked internet.test pinne
 responses=$(printf '%s nginx\n' site shop-site www.shop.test front linked; printf '%s internet\n' internet.test pinned.test)
 expect "$responses" inside client "$fetch"
 expect "$responses" compose run -T client sh -c "$fetch"
+expect 0 inside site 'grep -c pinned.test /etc/hosts || true'
 fetch='timeout 10 wget -qO- http://host.docker.internal:7000 || echo unreachable'
 expect host inside client "$fetch"
 expect host compose run -T client sh -c "$fetch"

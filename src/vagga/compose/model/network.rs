@@ -161,7 +161,7 @@ fn read_extra_hosts(item: &ComposeYamlNode) -> Vec<Checked<(String, String)>> {
         let (name, address) = key
             .split_once(':')
             .unwrap_or((&key, value.as_deref().unwrap_or_default()));
-        // The entries apply to all services, and the others need their own `localhost`.
+        // A service needs its own `localhost`.
         let is_gateway = address == HOST_GATEWAY && name != "localhost";
         if is_hostname(name) && (is_gateway || address.parse::<IpAddr>().is_ok()) {
             Ok((name.into(), address.into()))

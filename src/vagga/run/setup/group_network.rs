@@ -77,6 +77,8 @@ pub struct ServiceGroupNetwork {
     name_servers: Vec<IpAddr>,
     /// The lines of `/etc/hosts` that do not come from the group.
     inherited_hosts: String,
+    /// Whether the hosts outside the group are private to the service that lists them, as in Docker.
+    has_private_hosts: bool,
 }
 
 impl ServiceGroupNetwork {
@@ -134,7 +136,8 @@ impl ServiceGroupNetwork {
         let follows_compose = |(_, command): &(&str, &ServiceCommandConfig)| {
             DefaultMountConvention::of(command.info()).hides_project()
         };
-        let inherited_hosts = match children.iter().all(follows_compose) {
+        let has_private_hosts = children.iter().all(follows_compose);
+        let inherited_hosts = match has_private_hosts {
             true => LOOPBACK_ENTRIES.into(),
             false => hosts::contents(),
         };
@@ -150,15 +153,28 @@ impl ServiceGroupNetwork {
             host_address,
             name_servers,
             inherited_hosts,
+            has_private_hosts,
             gateway,
             topology,
             roles,
         }))
     }
 
+    /// Returns the topology without the hosts that are private to other services than `client`.
+    fn topology_for(&self, client: Option<ServiceNetworkAttachment>) -> ServiceNetworkTopology {
+        let mut topology = self.topology.clone();
+        for (position, node) in topology.nodes.iter_mut().enumerate() {
+            if self.has_private_hosts && client != Some(ServiceNetworkAttachment::Node(position)) {
+                node.hosts.retain(|(_, ip)| *ip == node.ip);
+                node.host_aliases.clear();
+            }
+        }
+        topology
+    }
+
     /// Returns the name resolution files for the service at `index`, or `None` if it uses the host's files.
     pub fn name_resolution(&self, index: usize) -> Option<GeneratedDnsFileContents> {
-        let mut visible = self.topology.clone();
+        let mut visible = self.topology_for(self.roles.get(index).copied());
         let mut overrides = match self.roles.get(index)? {
             ServiceNetworkAttachment::Host => return None,
             ServiceNetworkAttachment::Bridge => Default::default(),
@@ -187,7 +203,8 @@ impl ServiceGroupNetwork {
 
     /// Returns the data of the group's DNS server.
     fn dns_entries(&self) -> String {
-        let mut text = self.topology.host_entries(self.host_address) + &self.topology.hosts();
+        let shared = self.topology_for(None);
+        let mut text = shared.host_entries(self.host_address) + &shared.hosts();
         for node in &self.topology.nodes {
             text.extend(settings_entries(node).map(|entry| format!("{}\t{entry}\n", node.ip)));
         }
