@@ -52,6 +52,10 @@ impl ResolverOverrides {
                 result += &format!("{key} {}\n", values.join(" "));
             }
         }
+        // As in Docker, a service's name must take precedence over a host in a search domain.
+        if servers(&result).eq([IpAddr::from(super::SERVER_ADDRESS)]) && !result.contains("ndots:") {
+            result = format!("{}\noptions ndots:0\n", result.trim_end());
+        }
         result
     }
 }
@@ -59,6 +63,19 @@ impl ResolverOverrides {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn our_server_gets_a_short_name_first_unless_ndots_is_set() {
+        let overrides = ResolverOverrides::of_servers(&[super::super::SERVER_ADDRESS.into()]);
+        assert_eq!(
+            overrides.apply("search corp.test"),
+            "nameserver 127.0.0.11\nsearch corp.test\noptions ndots:0\n"
+        );
+        assert_eq!(
+            overrides.apply("options ndots:2\n"),
+            "nameserver 127.0.0.11\noptions ndots:2\n"
+        );
+    }
 
     #[test]
     fn only_the_given_settings_are_replaced() {
