@@ -36,6 +36,7 @@ pub(super) const PROJECT: Shape = Keys(&[&[
         honoured("project_directory", Scalar),
     ]])))),
     honoured("services", Names(&SERVICE)),
+    honoured("jobs", Names(&JOB)),
     honoured("networks", Names(&NETWORK)),
     honoured("volumes", Names(&VOLUME)),
     honoured("secrets", Names(&SECRET)),
@@ -58,8 +59,22 @@ pub(super) const SERVICE: Shape = Keys(&[CONTAINER, WORKLOAD, &[
     row("develop", DEVELOP, ReaderStops, Differs, "a watch rule can have neither wildcards in `path` nor options of `exec`"),
     stops("external_links", STRINGS, "the service does not reach the containers of other projects"),
     stops("provider", Keys(&[&[options("type", Scalar), options("options", Names(&STRING_OR_LIST))]]), NO_EFFECT),
-    stops("pre_start", List(&Keys(&[CONTAINER, &[options("per_replica", Boolean)]])), "the command does not run"),
-    stops("post_start pre_stop", List(&HOOK), "the command does not run"),
+    honoured("pre_start", List(&Keys(&[CONTAINER, &[honoured("per_replica", Boolean)]]))),
+    honoured("post_start pre_stop", List(&HOOK)),
+]]);
+
+#[rustfmt::skip]
+const JOB: Shape = Keys(&[CONTAINER, WORKLOAD, &[
+    honoured("profiles", STRINGS),
+    honoured("extends", EXTENDS),
+    honoured("triggers", Keys(&[&[
+        honoured("manual", Boolean),
+        honoured("schedule", List(&Either(&Scalar, &Keys(&[&[
+            honoured("cron timezone", Scalar),
+            honoured("concurrency", Choice(&["forbid", "queue"])),
+            honoured("missed_fires", Choice(&["one", "skip"])),
+        ]])))),
+    ]])),
 ]]);
 
 /// The keys that services, jobs and `pre_start` have.

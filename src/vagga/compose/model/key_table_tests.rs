@@ -1,7 +1,10 @@
-//! Compares the key table with the manual, and tests each effect on small projects.
+//! Compares the key table with the specification and the manual, and tests each effect on small projects.
 
+use std::collections::BTreeSet;
 use std::fs;
+use std::path::PathBuf;
 
+use serde_json::Value;
 use sys::path::ConfinedRootDir;
 use sys::testing::{TestTempDir, repository_root};
 
@@ -134,6 +137,44 @@ fn table_paths(shape: Shape, path: &str) -> Vec<String> {
         })),
         _ => Vec::new(),
     }
+}
+
+/// Like [`table_paths`], for the part `node` of a JSON schema.
+fn add_schema_paths(schema: &Value, node: &Value, path: &str, paths: &mut BTreeSet<String>) {
+    let target = node["$ref"]
+        .as_str()
+        .map(|pointer| schema.pointer(&pointer[1..]).unwrap());
+    let alternatives = ["oneOf", "anyOf", "allOf"]
+        .into_iter()
+        .filter_map(|key| node[key].as_array());
+    for part in alternatives.flatten().chain(target).chain(node.get("items")) {
+        add_schema_paths(schema, part, path, paths);
+    }
+    for (name, value) in node["properties"].as_object().into_iter().flatten() {
+        paths.insert(format!("{path}.{name}"));
+        add_schema_paths(schema, value, &format!("{path}.{name}"), paths);
+    }
+    for (_, value) in node["patternProperties"].as_object().into_iter().flatten() {
+        add_schema_paths(schema, value, &format!("{path}.*"), paths);
+    }
+}
+
+#[test]
+fn the_table_has_exactly_the_keys_of_the_specification() {
+    let shared =
+        std::env::var_os("SHARED_DIR").map_or_else(|| repository_root().join("../shared"), PathBuf::from);
+    let Ok(text) = fs::read_to_string(shared.join("corpus/compose/compose-spec.json")) else {
+        return sys::testing::skip("needs the corpus in $SHARED_DIR/corpus");
+    };
+    let schema: Value = serde_json::from_str(&text).unwrap();
+    let mut specified = BTreeSet::new();
+    add_schema_paths(&schema, &schema, "", &mut specified);
+    let listed = BTreeSet::from_iter(table_paths(PROJECT, ""));
+    let unmatched = Vec::from_iter(specified.symmetric_difference(&listed));
+    assert!(
+        unmatched.is_empty(),
+        "only the schema or only the table has {unmatched:#?}"
+    );
 }
 
 #[test]

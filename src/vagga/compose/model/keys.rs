@@ -255,11 +255,10 @@ fn add_refused_settings(finder: &SettingFinder, differences: &mut ServiceDiffere
         let (key, subject) = setting.entry();
         for node in finder.refused_values(&setting) {
             let is_whole_mapping = std::ptr::eq(node, setting.value) && node.text().is_none();
-            let values = match (subject, node.get("command")) {
-                (Some(subject), _) => vec![Some(subject.into())],
-                _ if is_whole_mapping => node.pairs().into_iter().map(|(name, ..)| Some(name)).collect(),
-                (_, Some(hook)) => vec![Some(string_list(Some(hook)).join(" "))],
-                _ => vec![node.text().filter(|_| !node.is_true()).map(String::from)],
+            let values = match subject {
+                Some(subject) => vec![Some(subject.into())],
+                None if is_whole_mapping => node.pairs().into_iter().map(|(name, ..)| Some(name)).collect(),
+                None => vec![node.text().filter(|_| !node.is_true()).map(String::from)],
             };
             let refused = values.into_iter().map(|value| RefusedSetting {
                 key: key.into(),
