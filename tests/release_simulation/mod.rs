@@ -16,7 +16,7 @@ use common::daemon::page_request::is_response;
 use serde_json::json;
 use verwalter_decisions::releases;
 use verwalter_decisions::releases::input::{ObservedNode, StepInput};
-use verwalter_decisions::releases::placement::{PlacementRequest, ServicePlacement, ServicePlacer};
+use verwalter_decisions::releases::placement::{PlacementRequest, ServicePlacement};
 use verwalter_model::application::data::{DataOutcome, DataReport};
 use verwalter_model::application::health::ApplicationState;
 use verwalter_model::application::requests::{RequestReport, RootCheckReport, RootResult};
@@ -65,16 +65,9 @@ pub enum Violation {
     ReleaseDoesNotEnd,
 }
 
-struct SingleNodePlacer;
-
-impl ServicePlacer for SingleNodePlacer {
-    fn place(&mut self, request: &PlacementRequest) -> Result<ServicePlacement, String> {
-        let placed = BTreeMap::from_iter(request.hosts.iter().map(|host| (host.clone(), request.instances)));
-        Ok(ServicePlacement {
-            serving: placed.clone(),
-            placed,
-        })
-    }
+fn place_on_only_node(request: &PlacementRequest) -> ServicePlacement {
+    let placed = BTreeMap::from_iter(request.hosts.iter().map(|host| (host.clone(), request.instances)));
+    ServicePlacement { serving: placed.clone(), placed }
 }
 
 struct Scenario {
@@ -237,7 +230,7 @@ impl Scenario {
     fn schedule(&mut self) {
         let report = self.report();
         self.input.nodes.insert(NODE.into(), report);
-        let output = releases::step(&self.input, &mut SingleNodePlacer).unwrap();
+        let output = releases::step(&self.input, &mut place_on_only_node).unwrap();
         for change in output.effects.changes {
             self.last_change_secs = self.server.now_secs;
             self.note(change);

@@ -1,8 +1,9 @@
-//! The input of one step, which `toolbox/applications.lua` extracts from the scheduler's input.
+//! The input of one step, which the module `applications` extracts from the scheduler's input.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
-use serde_derive::Deserialize;
+use serde_derive::{Deserialize, Serialize};
 use sys::time::UnixTime;
 use verwalter_model::application::data::DataReport;
 use verwalter_model::application::input::{ApplicationSettings, ReportedJobRun, ServiceInstanceCounts};
@@ -14,6 +15,7 @@ use verwalter_model::distribution::rollback_secrets::SecretIdentities;
 
 use super::output::ApplicationSchedule;
 use super::process::{ScheduledRelease, VariableSets};
+use super::rollout::migrate;
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
@@ -45,7 +47,6 @@ pub struct StepInput {
     pub uploaded: BTreeMap<String, UploadedRelease>,
     pub actions: Vec<NodeAction>,
 }
-use super::rollout::migrate;
 
 /// A node of the cluster, with its report about the application.
 #[derive(Debug, Clone, Default, Deserialize)]
@@ -72,7 +73,7 @@ pub struct ObservedNode {
     pub requests: RequestReport,
 }
 
-#[derive(Debug, Clone, Default, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NetworkMembership {
     /// The third byte of the node's addresses.
@@ -81,6 +82,9 @@ pub struct NetworkMembership {
     pub id: Option<String>,
     /// An application network that contains the node's own address.
     pub conflict: Option<String>,
+    /// The public WireGuard key.
+    pub key: Option<String>,
+    pub address: Option<IpAddr>,
 }
 
 /// The variables of a signed release.

@@ -1,8 +1,8 @@
 //! The state machine that decides the releases and jobs of one application.
 //!
 //! [`step`] takes the application's part of the previous schedule, the reports of the nodes and the time, and
-//! returns its part of the next schedule. It performs no I/O. `toolbox/applications.lua` calls it in each run of
-//! the scheduler, and chooses the nodes through [`ServicePlacer`]. `ARCHITECTURE.md` has the phase diagram.
+//! returns its part of the next schedule. It performs no I/O. The module `applications` calls it, and
+//! chooses the nodes through [`ServicePlacer`]. `ARCHITECTURE.md` has the phase diagram.
 //!
 //! The state has four owners, whose fields are private to their directories: `rollout`, `jobs`, `data` and `network`.
 //! An owner can query the others, but its steps return what they must change. Only this file calls those steps.
@@ -79,7 +79,7 @@ struct Changes {
 }
 
 /// Advances an application. After an error, the caller keeps the application's previous schedule.
-pub fn step(input: &StepInput, placer: &mut dyn ServicePlacer) -> Result<StepOutput, String> {
+pub fn step(input: &StepInput, placer: ServicePlacer<'_>) -> Result<StepOutput, String> {
     let Some(settings) = &input.settings else {
         return Ok(removal::step(input));
     };
@@ -96,12 +96,12 @@ pub fn step(input: &StepInput, placer: &mut dyn ServicePlacer) -> Result<StepOut
         waiting_for: None,
         effects: StepEffects::default(),
     };
-    machine.advance(placer)?;
+    machine.advance(placer);
     machine.into_output(records.presence)
 }
 
 impl ReleaseMachine<'_> {
-    fn advance(&mut self, placer: &mut dyn ServicePlacer) -> Result<(), String> {
+    fn advance(&mut self, placer: ServicePlacer<'_>) {
         self.observe_network();
         self.observe_instances();
         self.observe_jobs();
@@ -115,11 +115,10 @@ impl ReleaseMachine<'_> {
             }
         }
         self.keep_recovered_data_stores();
-        let changes = self.step_network(placer)?;
+        let changes = self.step_network(placer);
         self.apply(changes);
         self.run(Self::step_rollout);
         self.run(Self::step_jobs);
-        Ok(())
     }
 
     fn run(&mut self, step: impl FnOnce(&mut Self) -> Changes) {

@@ -69,7 +69,7 @@ pub struct NodeRole {
     pub stopped_images: BTreeMap<String, String>,
     /// The images that the node must retain.
     pub images: BTreeSet<String>,
-    /// The placement, in the form that the toolbox reads in its next run.
+    /// The placement, in the form that the placer reads in its next run.
     pub daemons: BTreeMap<String, PlacedService>,
     pub entries: BTreeMap<String, ScheduledProcessEntry>,
 }
@@ -80,7 +80,7 @@ pub struct PlacedService {
     pub image: Option<String>,
 }
 
-#[derive(Debug, Default, Serialize)]
+#[derive(Debug, Clone, Default, Serialize)]
 pub struct StepEffects {
     /// Messages for the event history.
     pub changes: Vec<String>,
@@ -89,7 +89,7 @@ pub struct StepEffects {
     pub next_run_at: Option<UnixTime>,
 }
 
-#[derive(Debug, PartialEq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct StepProblem {
     pub severity: ApplicationProblemSeverity,
     /// `None` if the problem concerns the whole application.
@@ -98,7 +98,7 @@ pub struct StepProblem {
 }
 
 impl StepEffects {
-    pub(super) fn error(&mut self, process: Option<&str>, text: String) {
+    pub(crate) fn error(&mut self, process: Option<&str>, text: String) {
         self.report(ApplicationProblemSeverity::Error, process, text);
     }
 

@@ -121,7 +121,7 @@ impl ReleaseMachine<'_> {
         }
     }
 
-    /// Returns the status without its problems, to which the toolbox adds those of the placement.
+    /// Returns the status without its problems, to which the scheduler adds those of the placement.
     pub(super) fn status(&self) -> ApplicationStatus {
         let services = self.rollout.release(self.state.target()).iter();
         let services = services.filter(|(_, process)| process.is_active_service() || process.is_stopped);

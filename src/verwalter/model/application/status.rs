@@ -1,6 +1,6 @@
 //! The status of each application, which the built-in scheduler publishes in the schedule.
 //!
-//! Lua encodes an empty table as an array, so the scheduler omits empty maps.
+//! The schedule omits the fields that are null, false or empty.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -20,8 +20,10 @@ use crate::events::ClusterEvent;
 /// The schedule key that maps application names to [`ApplicationStatus`].
 pub const KEY: &str = "application_status";
 
-/// The schedule key under which `toolbox/applications` keeps its own state from one run to the next.
+/// The schedule key under which the built-in scheduler keeps its own state from one run to the next.
 pub const STATE_KEY: &str = "application_state";
+/// The field `written_by` of that state.
+pub const STATE_WRITER: &str = "toolbox/applications";
 
 /// The time for which the instances of a release must stay ready before it counts as deployed.
 pub const STABILITY_PERIOD: Duration = Duration::from_secs(5);
@@ -29,12 +31,12 @@ pub const STABILITY_PERIOD: Duration = Duration::from_secs(5);
 /// The consequence of `own-proxy` for monitoring.
 pub const UNMEASURED_WITH_OWN_PROXY: &str = "its own proxy gets the requests, so their rate, errors and latency are not measured, and its certificates are not checked";
 
-/// Returns whether `toolbox/applications` contributed to `schedule`. A custom scheduler may use the same keys for
+/// Returns whether the built-in scheduler contributed to `schedule`. A custom scheduler may use the same keys for
 /// other data.
 pub fn has_application_state(schedule: &Map<String, Value>) -> bool {
     schedule
         .get(STATE_KEY)
-        .is_some_and(|state| state["written_by"] == "toolbox/applications")
+        .is_some_and(|state| state["written_by"] == STATE_WRITER)
 }
 
 /// Returns the `changes` of `schedule` and of the schedules shortly before it.

@@ -1,6 +1,6 @@
 //! The role variables of the two built-in templates.
 //!
-//! Lua encodes an empty table as an array, so the scheduler omits empty maps.
+//! The schedule omits the fields that are null, false or empty.
 //!
 //! In an application's network `10.201.0.0/16`, the addresses are:
 //!

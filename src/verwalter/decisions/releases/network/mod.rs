@@ -103,7 +103,7 @@ impl ReleaseMachine<'_> {
         }
     }
 
-    pub(super) fn step_network(&mut self, placer: &mut dyn ServicePlacer) -> Result<Changes, String> {
+    pub(super) fn step_network(&mut self, placer: ServicePlacer<'_>) -> Changes {
         self.network.placements.clear();
         self.release_unused_addresses();
         self.observe_replica_restarts();

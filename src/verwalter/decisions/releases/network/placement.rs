@@ -1,4 +1,4 @@
-//! Determines the services that need nodes. The toolbox chooses the nodes, because applications share them with
+//! Determines the services that need nodes. The placer chooses the nodes, because applications share them with
 //! the roles of a custom scheduler.
 
 use std::collections::BTreeMap;
@@ -15,9 +15,8 @@ use crate::releases::{Changes, ReleaseMachine};
 /// A node that has returned must stay up for this long before it gets instances back.
 const RETURN_DELAY: Duration = Duration::from_secs(60);
 
-pub trait ServicePlacer {
-    fn place(&mut self, request: &PlacementRequest) -> Result<ServicePlacement, String>;
-}
+/// Chooses the nodes of one service.
+pub type ServicePlacer<'a> = &'a mut dyn FnMut(&PlacementRequest) -> ServicePlacement;
 
 #[derive(Debug, Default, Serialize)]
 pub struct PlacementRequest {
@@ -56,7 +55,7 @@ pub enum VacatedNode {
 }
 
 impl ReleaseMachine<'_> {
-    pub(super) fn place_services(&mut self, placer: &mut dyn ServicePlacer) -> Result<Changes, String> {
+    pub(super) fn place_services(&mut self, placer: ServicePlacer<'_>) -> Changes {
         let mut changes = Changes::default();
         let base = if self.state.running().is_empty() {
             self.state.candidate()
@@ -106,9 +105,9 @@ impl ReleaseMachine<'_> {
                 };
                 self.pin_to_data_node(&mut request, host);
             }
-            self.network.placements.insert(name, placer.place(&request)?);
+            self.network.placements.insert(name, placer(&request));
         }
-        Ok(changes)
+        changes
     }
 
     pub fn is_placed(&self, service: &str, host: &str) -> bool {

@@ -272,6 +272,7 @@ impl ReleaseMachine<'_> {
             self.excuse_failing_requests();
             self.rollout.failing_since.clear();
             self.rollout.stall = None;
+            self.rollout.unresponsive_services.clear();
         } else {
             self.judge_running_release();
             self.roll_out();

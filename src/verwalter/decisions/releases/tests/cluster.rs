@@ -19,7 +19,7 @@ use super::{Verdict, Violation, check};
 use crate::releases;
 use crate::releases::input::{ObservedNode, StepInput, UploadedRelease};
 use crate::releases::output::{NodeRole, StepOutput};
-use crate::releases::placement::{PlacementRequest, ServicePlacement, ServicePlacer};
+use crate::releases::placement::{PlacementRequest, ServicePlacement};
 
 pub const HOSTS: [&str; 3] = ["a", "b", "c"];
 
@@ -74,8 +74,8 @@ struct StickyPlacer<'a> {
     requests: Option<&'a mut BTreeMap<String, Value>>,
 }
 
-impl ServicePlacer for StickyPlacer<'_> {
-    fn place(&mut self, request: &PlacementRequest) -> Result<ServicePlacement, String> {
+impl StickyPlacer<'_> {
+    fn place(&mut self, request: &PlacementRequest) -> ServicePlacement {
         if let Some(requests) = &mut self.requests {
             requests.insert(request.service.clone(), json!(request));
         }
@@ -104,10 +104,10 @@ impl ServicePlacer for StickyPlacer<'_> {
         }
         let placed = request.hosts.iter().cloned().zip(counts);
         let placed = BTreeMap::from_iter(placed.filter(|(_, count)| *count > 0));
-        Ok(ServicePlacement {
+        ServicePlacement {
             serving: placed.clone(),
             placed,
-        })
+        }
     }
 }
 
@@ -278,7 +278,7 @@ impl SimulatedCluster {
             input: &self.input,
             requests: self.distortion.is_some().then_some(&mut self.placement_requests),
         };
-        let mut output = releases::step(&self.input, &mut placer).unwrap();
+        let mut output = releases::step(&self.input, &mut |request| placer.place(request)).unwrap();
         self.input.actions.clear();
         if output.keeps_previous {
             let state = output.schedule.state.take();

@@ -1,4 +1,4 @@
-//! Tests the Lua side of applications: placement, networks, custom roles and the conversion of the schedule.
+//! Tests the scheduling of applications: placement, networks, custom roles and the conversion of the schedule.
 //!
 //! The nodes only report that the last schedule works. The tests of `verwalter_decisions::releases` simulate failures.
 
@@ -13,12 +13,12 @@ use verwalter_model::application::variables::{ApplicationRoleVariables, NETWORK_
 use verwalter_model::schedule::roles::roles_for_node;
 use verwalter_model::schedule::rollout::RoleRolloutProgress;
 
-use super::SchedulerResourceLimits;
 use super::code::SchedulerSourceFiles;
-use super::lua::LuaScheduler;
+use super::{LoadedScheduler, SchedulerResourceLimits};
 
 const HOSTS: [&str; 3] = ["a", "b", "c"];
-const BUILT_IN: &str = "return require 'toolbox/applications'";
+/// Stands for a missing main.lua.
+pub(super) const BUILT_IN: &str = "";
 /// Adds the operator's own role `mail`, whose versions are in the input field `mail_versions`.
 const CUSTOM: &str = "return { scheduler = function(state)
     local plan = require('toolbox/cluster').plan(state)
@@ -29,7 +29,7 @@ const CUSTOM: &str = "return { scheduler = function(state)
 end }";
 
 struct Cluster {
-    scheduler: LuaScheduler,
+    scheduler: LoadedScheduler,
     /// The fields of the scheduler's input that do not come from the nodes.
     input: Value,
     /// The fields that replace those in the report of each node.
@@ -40,15 +40,18 @@ struct Cluster {
     schedule: Value,
 }
 
-fn load(main: &str) -> LuaScheduler {
+pub(super) fn load(main: &str) -> LoadedScheduler {
+    if main == BUILT_IN {
+        return LoadedScheduler::Builtin(Default::default());
+    }
     let limits = SchedulerResourceLimits {
         memory: 256 << 20,
         time: Duration::from_secs(60),
     };
-    LuaScheduler::load(SchedulerSourceFiles::from_texts(&[("main", main)]), limits).unwrap()
+    LoadedScheduler::load(SchedulerSourceFiles::from_texts(&[("main", main)]), limits).unwrap()
 }
 
-fn fields(value: &Value) -> impl Iterator<Item = (&String, &Value)> {
+pub(super) fn fields(value: &Value) -> impl Iterator<Item = (&String, &Value)> {
     value.as_object().into_iter().flatten()
 }
 
@@ -70,7 +73,7 @@ fn assert_contains(text: &Value, part: &str) {
     assert!(text.to_string().contains(part), "expected {part:?} in {text}");
 }
 
-fn shop(image: &str, changes: Value) -> Value {
+pub(super) fn shop(image: &str, changes: Value) -> Value {
     let mut processes = json!({
         "db": {"image": "shop.db", "instances": 1, "has_volume": true},
         "migrate": {"kind": "job", "image": image, "instances": 1, "after": ["db"]},
@@ -341,7 +344,7 @@ fn failures_images_and_actions_reach_the_state_machine() {
         (&json!("unstable"), &json!("changed_data"))
     );
     assert_contains(result, "100% of the requests fail");
-    // The verdict must survive the conversion to Lua and back.
+    // The verdict must survive the next runs.
     let before = cluster.status()["results"].clone();
     cluster.run(2);
     assert_eq!(cluster.status()["results"], before);

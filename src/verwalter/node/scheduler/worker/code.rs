@@ -15,28 +15,16 @@ pub const MAX_CODE_BYTES: usize = 16 << 20;
 /// The Lua modules that are built into verwalter, indexed by the name that schedulers pass to `require`.
 const TOOLBOX_MODULES: &[(&str, &str)] = &[
     ("toolbox/applications", include_str!("toolbox/applications.lua")),
-    (
-        "toolbox/applications/input",
-        include_str!("toolbox/applications/input.lua"),
-    ),
-    (
-        "toolbox/applications/members",
-        include_str!("toolbox/applications/members.lua"),
-    ),
     ("toolbox/cluster", include_str!("toolbox/cluster.lua")),
     ("toolbox/drivers/api", include_str!("toolbox/api.lua")),
     ("toolbox/func", include_str!("toolbox/func.lua")),
     ("toolbox/health", include_str!("toolbox/health.lua")),
     ("toolbox/json", include_str!("toolbox/json.lua")),
     ("toolbox/log", include_str!("toolbox/log.lua")),
-    ("toolbox/moves", include_str!("toolbox/moves.lua")),
-    ("toolbox/once", include_str!("toolbox/once.lua")),
     ("toolbox/operations", include_str!("toolbox/operations.lua")),
     ("toolbox/pins", include_str!("toolbox/pins.lua")),
-    ("toolbox/place", include_str!("toolbox/place.lua")),
     ("toolbox/releases", include_str!("toolbox/releases.lua")),
     ("toolbox/repr", include_str!("toolbox/repr.lua")),
-    ("toolbox/room", include_str!("toolbox/room.lua")),
     ("toolbox/role", include_str!("toolbox/role.lua")),
     ("toolbox/split", include_str!("toolbox/split.lua")),
     ("toolbox/time", include_str!("toolbox/time.lua")),
@@ -45,6 +33,28 @@ const TOOLBOX_MODULES: &[(&str, &str)] = &[
     ("toolbox/upgrade", include_str!("toolbox/upgrade.lua")),
     ("toolbox/version", include_str!("toolbox/version.lua")),
     ("toolbox/watch", include_str!("toolbox/watch.lua")),
+    #[cfg(test)]
+    ("previous/applications", include_str!("previous/applications.lua")),
+    #[cfg(test)]
+    (
+        "previous/applications/input",
+        include_str!("previous/applications/input.lua"),
+    ),
+    #[cfg(test)]
+    (
+        "previous/applications/members",
+        include_str!("previous/applications/members.lua"),
+    ),
+    #[cfg(test)]
+    ("previous/cluster", include_str!("previous/cluster.lua")),
+    #[cfg(test)]
+    ("previous/moves", include_str!("previous/moves.lua")),
+    #[cfg(test)]
+    ("previous/once", include_str!("previous/once.lua")),
+    #[cfg(test)]
+    ("previous/place", include_str!("previous/place.lua")),
+    #[cfg(test)]
+    ("previous/room", include_str!("previous/room.lua")),
     // Aliases under which older schedulers import parts of the built-in Lua module `toolbox/version`.
     ("toolbox/version_util", "return require 'toolbox/version'"),
     (
@@ -110,11 +120,8 @@ impl SchedulerSourceFiles {
         Ok(code)
     }
 
-    /// Adds the built-in application scheduler if there is no `main.lua`.
-    pub fn or_builtin(mut self) -> SchedulerSourceFiles {
-        let main = "return { scheduler = require 'toolbox/applications'.scheduler }";
-        self.files.entry("main".into()).or_insert_with(|| main.into());
-        self
+    pub fn has_scheduler(&self) -> bool {
+        self.module.is_some() || self.files.contains_key("main")
     }
 
     /// Creates scheduler code from pairs of module name and Lua source.

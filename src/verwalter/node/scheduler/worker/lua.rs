@@ -8,14 +8,15 @@ use mlua::chunk::ChunkMode;
 use mlua::{Error, Function, HookTriggers, Lua, LuaOptions, StdLib, Table, Value as LuaValue, VmState};
 use serde_json::{Map, Value};
 use sys::monotonic::thread_cpu_millis;
+use verwalter_decisions::applications::MISSING_SCHEDULER_ERROR;
 use verwalter_model::schedule::canonical;
 
 use super::code::{self, SchedulerSourceFiles};
-use super::lua_applications::ApplicationStepCall;
 use super::lua_json::JsonObjectMetatables;
+use super::lua_placer;
 use super::outcome::{
     OperatorActionResponses, SchedulerLogTailBuffer, SchedulerResourceLimits, SchedulerResultAndOutput,
-    validate_responses, validate_schedule,
+    parse_input, validate_responses, validate_schedule,
 };
 use super::unhandled_actions::LuaSourceWords;
 
@@ -44,11 +45,7 @@ impl LuaScheduler {
     /// `scheduler` function. If execution fails, the error includes the printed output.
     pub fn load(code: SchedulerSourceFiles, limits: SchedulerResourceLimits) -> Result<LuaScheduler, String> {
         if code.find("main").is_err() {
-            return Err(
-                "scheduler/v1/main.lua does not exist; create it and return a table with a function `scheduler`, \
-                 or run `verwalter new`"
-                    .into(),
-            );
+            return Err(MISSING_SCHEDULER_ERROR.into());
         }
         let source_words = LuaSourceWords::from_code(&code);
         let libraries = StdLib::TABLE | StdLib::STRING | StdLib::UTF8 | StdLib::MATH;
@@ -109,12 +106,7 @@ impl LuaScheduler {
     }
 
     fn call(&self, state: &str) -> Result<(Map<String, Value>, OperatorActionResponses), String> {
-        let state: Value = serde_json::from_str(state).map_err(|e| {
-            format!(
-                "the scheduler input is not valid JSON: {e}; if it comes from a file, save it again \
-                 from /v1/scheduler_input on the leader"
-            )
-        })?;
+        let state = parse_input(state)?;
         let describe = |e: Error| describe_lua_error(&e, self.limits);
         let table = self.input_to_lua(&state).map_err(describe)?;
         let (schedule, text, raw_responses): (LuaValue, LuaValue, LuaValue) =
@@ -227,9 +219,9 @@ fn create_host_table(
     log: &Rc<RefCell<SchedulerLogTailBuffer>>,
 ) -> mlua::Result<Table> {
     let host = lua.create_table()?;
-    let log = log.clone();
+    let printed = log.clone();
     let print = lua.create_function(move |_, line: mlua::LuaString| {
-        log.borrow_mut().push_line(&line.to_string_lossy());
+        printed.borrow_mut().push_line(&line.to_string_lossy());
         Ok(())
     })?;
     host.set("log", print)?;
@@ -267,16 +259,20 @@ fn create_host_table(
     host.set("traceback", traceback)?;
     host.set("object", metatables.object.clone())?;
     add_json_functions(lua, metatables, &host)?;
-    let metatables = metatables.clone();
-    let step_application = lua.create_function(move |lua, (input, place): (LuaValue, Function)| {
-        let mut call = ApplicationStepCall {
-            lua,
-            metatables: &metatables,
-            place,
-        };
-        Ok(to_lua_result(call.run(&input)))
-    })?;
-    host.set("step_application", step_application)?;
+    lua_placer::add_functions(lua, &host, metatables.clone(), log.clone())?;
+    #[cfg(test)]
+    {
+        let metatables = metatables.clone();
+        let step_application = lua.create_function(move |lua, (input, place): (LuaValue, Function)| {
+            let call = super::lua_applications::ApplicationStepCall {
+                lua,
+                metatables: &metatables,
+                place,
+            };
+            Ok(to_lua_result(call.run(&input)))
+        })?;
+        host.set("step_application", step_application)?;
+    }
     Ok(host)
 }
 

@@ -1,10 +1,10 @@
-//! Makes the release state machine callable from `toolbox/applications.lua`.
+//! Makes the release state machine callable from the previous Lua placer, for `comparison_tests`.
 
 use mlua::{Function, Lua, Value as LuaValue};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use verwalter_decisions::releases;
-use verwalter_decisions::releases::placement::{PlacementRequest, ServicePlacement, ServicePlacer};
+use verwalter_decisions::releases::placement::{PlacementRequest, ServicePlacement};
 
 use super::lua_json::JsonObjectMetatables;
 
@@ -16,8 +16,10 @@ pub struct ApplicationStepCall<'a> {
 }
 
 impl ApplicationStepCall<'_> {
-    pub fn run(&mut self, input: &LuaValue) -> Result<LuaValue, String> {
-        let mut output = json!(releases::step(&self.decode(input)?, self)?);
+    pub fn run(&self, input: &LuaValue) -> Result<LuaValue, String> {
+        let mut output = json!(releases::step(&self.decode(input)?, &mut |request| self
+            .place(request)
+            .unwrap())?);
         remove_fields(&mut output, |value| value.is_null() || *value == false);
         // The public parts of a schedule have no empty tables. The Lua caller iterates over those of the other parts.
         let is_empty = |value: &Value| {
@@ -44,8 +46,8 @@ impl ApplicationStepCall<'_> {
     }
 }
 
-impl ServicePlacer for ApplicationStepCall<'_> {
-    fn place(&mut self, request: &PlacementRequest) -> Result<ServicePlacement, String> {
+impl ApplicationStepCall<'_> {
+    fn place(&self, request: &PlacementRequest) -> Result<ServicePlacement, String> {
         let request = self.metatables.to_lua(self.lua, &json!(request));
         let placement = request.and_then(|request| self.place.call(request));
         self.decode(&placement.map_err(|e| e.to_string())?)

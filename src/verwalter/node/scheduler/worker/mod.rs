@@ -2,17 +2,23 @@
 //! `WORKER_PROCESS_NAME`.
 //!
 //! The worker reads the application metadata in `runtime/`, loads `main.lua` or `scheduler.wasm`, and then
-//! waits for inputs. Each scheduler run happens in a forked child, so runs cannot affect each other and their
-//! memory is freed immediately. Before any operator code runs, a seccomp filter blocks all system calls
-//! except those needed for memory, forking and the two pipes to the daemon.
+//! waits for inputs. Each run of the operator's code happens in a forked child, so runs cannot affect each other
+//! and their memory is freed immediately. The built-in scheduler runs in the worker itself, and keeps its typed
+//! state between runs. Before any scheduler runs, a seccomp filter blocks all system calls except those needed
+//! for memory, forking and the two pipes to the daemon.
 
 #[cfg(test)]
 mod application_tests;
+mod builtin;
 mod code;
+#[cfg(test)]
+mod comparison_tests;
 mod confinement;
 mod lua;
+#[cfg(test)]
 mod lua_applications;
 mod lua_json;
+mod lua_placer;
 mod outcome;
 mod preview;
 pub(crate) mod query;
@@ -38,6 +44,7 @@ use sys::inotify::InotifyWatcher;
 use sys::path::ConfinedRootDir;
 use sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags};
 use sys::time::UnixTime;
+use verwalter_decisions::applications::ApplicationScheduler;
 use verwalter_model::application::status::{STATE_KEY, has_application_state};
 use verwalter_model::schedule::canonical;
 
@@ -94,8 +101,9 @@ impl From<SchedulerResultAndOutput> for SchedulerRunReport {
     }
 }
 
-/// A scheduler that is loaded and ready to run: `scheduler.wasm` if it exists, otherwise `main.lua`.
+/// A scheduler that is loaded and ready to run: `scheduler.wasm` if it exists, otherwise `main.lua` or the built-in one.
 pub enum LoadedScheduler {
+    Builtin(ApplicationScheduler),
     /// A scheduler loaded from `main.lua`.
     Lua(lua::LuaScheduler),
     /// A scheduler loaded from `scheduler.wasm`.
@@ -120,6 +128,7 @@ impl LoadedScheduler {
     /// Runs the scheduler with the JSON input `state`.
     pub fn run(&mut self, state: &str) -> SchedulerResultAndOutput {
         let mut outcome = match self {
+            LoadedScheduler::Builtin(scheduler) => builtin::run(scheduler, state),
             LoadedScheduler::Lua(loaded_scheduler) => loaded_scheduler.run(state),
             #[cfg(feature = "wasm")]
             LoadedScheduler::Wasm(module) => module.run(state),
@@ -210,9 +219,14 @@ pub fn serve(config: &Path, limits: SchedulerResourceLimits) -> io::Result<i32> 
     let mut channel = WorkerDaemonChannel::inherited()?;
     let watch = take_inherited(INHERITED_FDS[2]).ok_or_else(missing_fds_error)?;
     confinement::limit_resources(limits);
-    let code = read_files(config, InotifyWatcher::from(watch), &mut channel)?;
+    let allows_builtin = std::env::var_os(BUILTIN_SCHEDULER_ENV_VAR).is_some();
+    let code = read_files(config, InotifyWatcher::from(watch), allows_builtin, &mut channel)?;
     confinement::install_seccomp_filter()?;
-    let mut loaded_scheduler = match code.and_then(|code| LoadedScheduler::load(code, limits)) {
+    let loaded = code.and_then(|code| match allows_builtin && !code.has_scheduler() {
+        true => Ok(LoadedScheduler::Builtin(ApplicationScheduler::default())),
+        false => LoadedScheduler::load(code, limits),
+    });
+    let mut loaded_scheduler = match loaded {
         Ok(loaded_scheduler) => loaded_scheduler,
         Err(reason) => {
             channel.send(SchedulerWorkerMessageKind::Failed, &reason)?;
@@ -221,6 +235,10 @@ pub fn serve(config: &Path, limits: SchedulerResourceLimits) -> io::Result<i32> 
     };
     channel.send(SchedulerWorkerMessageKind::Loaded, "")?;
     while let Some(request) = channel.receive()? {
+        if let LoadedScheduler::Builtin(_) = loaded_scheduler {
+            respond(&mut loaded_scheduler, &request, &mut channel)?;
+            continue;
+        }
         match run_in_child(&mut loaded_scheduler, &request, &mut channel)? {
             ChildWaitStatus::Exited(0) => {}
             status => return Ok(status.exit_code().into()),
@@ -234,6 +252,7 @@ pub fn serve(config: &Path, limits: SchedulerResourceLimits) -> io::Result<i32> 
 fn read_files(
     config: &Path,
     mut watch: InotifyWatcher,
+    allows_builtin: bool,
     channel: &mut WorkerDaemonChannel,
 ) -> io::Result<Result<SchedulerSourceFiles, String>> {
     let runtime = config.join("runtime");
@@ -264,8 +283,7 @@ fn read_files(
             &json!(scan.unread).to_string(),
         )?;
     }
-    let allows_builtin = std::env::var_os(BUILTIN_SCHEDULER_ENV_VAR).is_some();
-    let code = match ConfinedRootDir::open(&scheduler) {
+    Ok(match ConfinedRootDir::open(&scheduler) {
         Ok(root) => SchedulerSourceFiles::read(&root),
         Err(e) if allows_builtin && e.kind() == io::ErrorKind::NotFound => {
             Ok(SchedulerSourceFiles::default())
@@ -275,11 +293,6 @@ fn read_files(
              create an application",
             scheduler.display()
         )),
-    };
-    Ok(if allows_builtin {
-        code.map(SchedulerSourceFiles::or_builtin)
-    } else {
-        code
     })
 }
 
@@ -350,22 +363,31 @@ fn run_in_child(
         }
         ForkParentOrChild::Child => {
             let _ = process::set_parent_death_signal(libc::SIGKILL);
-            let mut outcome = loaded_scheduler.run(&request.text);
-            if let Ok(schedule) = &mut outcome.schedule {
-                unread::preserve_affected_roles(schedule, &request.text);
-            }
-            let sent = match request.kind {
-                SchedulerWorkerMessageKind::Preview => match preview::build_preview(&request.text, outcome) {
-                    Ok(text) => channel.send(SchedulerWorkerMessageKind::Result, &text),
-                    Err(reason) => channel.send(SchedulerWorkerMessageKind::Failed, &reason),
-                },
-                _ => channel.send(
-                    SchedulerWorkerMessageKind::Result,
-                    &canonical::to_json(&SchedulerRunReport::from(outcome)),
-                ),
-            };
+            let sent = respond(loaded_scheduler, request, channel);
             process::exit_now(if sent.is_ok() { 0 } else { 1 })
         }
+    }
+}
+
+/// Runs the scheduler, and sends the result to the daemon.
+fn respond(
+    loaded_scheduler: &mut LoadedScheduler,
+    request: &SchedulerWorkerMessage,
+    channel: &mut WorkerDaemonChannel,
+) -> io::Result<()> {
+    let mut outcome = loaded_scheduler.run(&request.text);
+    if let Ok(schedule) = &mut outcome.schedule {
+        unread::preserve_affected_roles(schedule, &request.text);
+    }
+    match request.kind {
+        SchedulerWorkerMessageKind::Preview => match preview::build_preview(&request.text, outcome) {
+            Ok(text) => channel.send(SchedulerWorkerMessageKind::Result, &text),
+            Err(reason) => channel.send(SchedulerWorkerMessageKind::Failed, &reason),
+        },
+        _ => channel.send(
+            SchedulerWorkerMessageKind::Result,
+            &canonical::to_json(&SchedulerRunReport::from(outcome)),
+        ),
     }
 }
 

@@ -49,6 +49,15 @@ pub struct SchedulerResultAndOutput {
     pub log: String,
 }
 
+pub fn parse_input(text: &str) -> Result<Value, String> {
+    serde_json::from_str(text).map_err(|e| {
+        format!(
+            "the scheduler input is not valid JSON: {e}; if it comes from a file, save it again from \
+             /v1/scheduler_input on the leader"
+        )
+    })
+}
+
 /// Checks that `value` is a JSON object within the size limits for schedules. The other nodes would reject a
 /// larger schedule.
 pub fn validate_schedule(value: Value) -> Result<Map<String, Value>, String> {

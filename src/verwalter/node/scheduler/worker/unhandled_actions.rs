@@ -36,6 +36,11 @@ impl LuaSourceWords {
         LuaSourceWords(code.lua_sources().flat_map(split_words).collect())
     }
 
+    /// Returns the words of a scheduler that handles exactly the actions of the built-in one.
+    pub fn toolbox_only() -> LuaSourceWords {
+        LuaSourceWords(["toolbox".into()].into())
+    }
+
     fn mentions(&self, name: &str) -> bool {
         split_words(name.as_bytes()).all(|word| self.0.contains(&word))
     }

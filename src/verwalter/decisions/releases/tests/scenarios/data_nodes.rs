@@ -240,7 +240,7 @@ fn backups_fence_the_data_of_a_cluster_with_several_nodes() {
     let mut input = std::mem::take(&mut cluster.input);
     input.nodes.retain(|host, _| host == "b");
     input.members.retain(|host, _| host == "b");
-    let output = crate::releases::step(&input, &mut replicas::PinnedPlacer).unwrap();
+    let output = crate::releases::step(&input, &mut replicas::place_on_all_hosts).unwrap();
     assert!(!output.schedule.roles["b"].waits_at_boot);
 }
 

@@ -8,18 +8,14 @@ use serde_json::{Value, from_value, json};
 use super::{assert_contains, assert_lacks};
 use crate::releases;
 use crate::releases::input::StepInput;
-use crate::releases::placement::{PlacementRequest, ServicePlacement, ServicePlacer};
+use crate::releases::placement::{PlacementRequest, ServicePlacement};
 use crate::releases::tests::node::{Conditions, SimulatedNode};
 
-pub struct PinnedPlacer;
-
-impl ServicePlacer for PinnedPlacer {
-    fn place(&mut self, request: &PlacementRequest) -> Result<ServicePlacement, String> {
-        let placed = BTreeMap::from_iter(request.hosts.iter().map(|host| (host.clone(), 1)));
-        Ok(ServicePlacement {
-            serving: placed.clone(),
-            placed,
-        })
+pub fn place_on_all_hosts(request: &PlacementRequest) -> ServicePlacement {
+    let placed = BTreeMap::from_iter(request.hosts.iter().map(|host| (host.clone(), 1)));
+    ServicePlacement {
+        serving: placed.clone(),
+        placed,
     }
 }
 
@@ -72,7 +68,7 @@ impl Cluster {
             let report = node.is_reachable().then(|| node.report(id, true, input.now));
             input.nodes.insert(host.to_string(), report.unwrap_or_default());
         }
-        let output = releases::step(input, &mut PinnedPlacer).unwrap();
+        let output = releases::step(input, &mut place_on_all_hosts).unwrap();
         for (host, node) in self.nodes.iter_mut().filter(|(_, node)| node.is_reachable()) {
             node.apply(
                 &output

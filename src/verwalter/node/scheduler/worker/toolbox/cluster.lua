@@ -10,17 +10,14 @@
 --     end }
 --
 -- Instances stay where they are as long as their machine lives. What is missing goes to the machines with the fewest instances, in the zone with the
--- fewest.
+-- fewest. `src/verwalter/decisions/placement/` makes these decisions.
+local _, builtin = ...
 local func = require "toolbox/func"
 local health = require "toolbox/health"
 local json = require "toolbox/json"
-local moves = require "toolbox/moves"
-local once = require "toolbox/once"
 local operations = require "toolbox/operations"
 local pins = require "toolbox/pins"
-local place = require "toolbox/place"
 local releases = require "toolbox/releases"
-local room = require "toolbox/room"
 local upgrade = require "toolbox/upgrade"
 local version = require "toolbox/version"
 local watch = require "toolbox/watch"
@@ -40,7 +37,9 @@ end
 --
 -- `before` is where they were, { host = number }. Options: `at_most` instances on a host, a number or { host = number }; `zones`, { host = name };
 -- `load`, { host = number }, how much else each host has to do.
-cluster.spread = place.spread
+function cluster.spread(hosts, count, before, options)
+    return builtin.spread(hosts, count, before or {}, options or {})
+end
 
 -- For each parent what its machines have of each role, { role = { host = variables } }. There may be a thousand roles, and none of them
 -- goes through all machines by itself: `pairs` sorts.
@@ -80,36 +79,25 @@ end
 local Plan = {}
 Plan.__index = Plan
 
--- The zone of each machine that has one, { host = name }; nil: there are none.
-local function zones(state)
-    local result = { [state.current_host] = state.zone }
-    for _, peer in pairs(state.peers) do result[peer.hostname] = result[peer.hostname] or peer.zone end
-    return func.dict_or_nil(result)
-end
-
 -- A schedule to be filled. `hosts` are the machines that can be used: those that live, without those that operators have drained.
 -- Options: `reserve`, { memory = MiB, cpus = number }, what each machine needs for itself.
 function cluster.plan(state, options)
-    local drained = moves.drained(state)
     local plan = {
-        state = state, hosts = {}, load = {}, roles = {}, nodes = {}, versions = {}, changes = {}, problems = {},
-        zones = zones(state), drained = drained, left = {}, moving = {}, away = {}, parents = by_role(state),
-        pinned = {}, watched = {}, rollbacks = {}, held = {}, finishers = {},
+        state = state, placer = builtin.new_placer(state, options and options.reserve), hosts = {}, roles = {}, nodes = {}, versions = {},
+        problems = {}, drained = {}, parents = by_role(state), pinned = {}, watched = {}, rollbacks = {},
     }
+    for _, peer in pairs(state.peers) do plan.drained[peer.hostname] = plan.placer:is_drained(peer.hostname) or nil end
+    plan.drained[state.current_host] = plan.placer:is_drained(state.current_host) or nil
     -- A pin outlives its daemon, because the data is still on the node when the daemon is added again.
     for i = #state.parents, 1, -1 do plan.pinned = state.parents[i].pinned and func.copy(state.parents[i].pinned) or plan.pinned end
     for _, host in ipairs(cluster.alive(state)) do
         plan.nodes[host] = { roles = {} }
-        if drained[host] then plan.left[host] = {} else plan.hosts[#plan.hosts + 1] = host end
+        if not plan.drained[host] then plan.hosts[#plan.hosts + 1] = host end
     end
-    plan.room = room.new(state, function(name)
-        local role, daemon = name:match "^(.-)/(.*)$"
-        return role and told(plan.parents[1], role, daemon) or {}
-    end, options and options.reserve)
     return setmetatable(plan, Plan)
 end
 
--- Goes through all machines, once and only if a role asks for them: `machines` by name, those that are `silent`, and a list of the `unused` ones.
+-- Goes through all machines, once and only if a role asks for them: `machines` by name, and those that are `silent`.
 function Plan:meet()
     if self.machines then return end
     self.machines, self.silent = {}, {}
@@ -122,74 +110,11 @@ function Plan:meet()
         end
     end
     self.machines[self.state.current_host], self.silent[self.state.current_host] = self.state, nil
-    self.unused = func.keys(func.merge_tables(self.silent, self.drained))
 end
 
 -- Variables of a role on all machines.
 function Plan:role(role, variables)
     self.roles[role] = variables
-end
-
--- Chooses machines for a daemon: a function(number, before) that returns { host = number } and how many find no place.
-function Plan:chooser(role, hosts, options)
-    local function choose(number, before, limits)
-        return place.spread(hosts, number, before, { at_most = limits, zones = self.zones, load = self.load, prefer = options.prefer })
-    end
-    -- The smaller one of both limits.
-    local function limits(before)
-        if not options.needs then return options.at_most end
-        local most = self.room:limits(hosts, options.needs, before)
-        local at_most, each = type(options.at_most) == "table" and options.at_most or {}, tonumber(options.at_most) or math.huge
-        for _, host in ipairs(options.at_most and hosts or {}) do most[host] = math.min(most[host], at_most[host] or each) end
-        return most
-    end
-    -- Most daemons stay as they are, which is known without a look at all machines.
-    local function stays(number, before)
-        if options.hosts or type(options.at_most) == "table" then return nil end
-        local placed = {}
-        for host, had in pairs(before) do
-            local is_usable = self.nodes[host] and not self.left[host]
-            if not is_usable or math.type(had) ~= "integer" or had < 1 or had > (options.at_most or had) then return nil end
-            placed[host], number = had, number - had
-        end
-        return number == 0 and placed or nil
-    end
-    return function(number, before)
-        local is_balanced = options.balance or moves.is_balanced(self.state, role)
-        local placed, missing = not is_balanced and stays(number, before), nil
-        if placed then return placed, 0 end
-        if is_balanced then
-            -- What has more than there is room for may give some of it, if others have it.
-            local strict = limits {}
-            placed, missing = choose(number, before, strict)
-            if missing == 0 then placed = self:balance(hosts, placed, before, strict, options.prefer) end
-        end
-        if not placed or missing > 0 then placed, missing = choose(number, before, limits(before)) end
-        -- What has no place elsewhere stays on a drained machine.
-        for host in pairs(self.left) do
-            local stays = math.min(before[host] or 0, missing)
-            if stays > 0 then placed[host], missing = stays, missing - stays end
-        end
-        return placed, missing
-    end
-end
-
--- Moves instances of a daemon so that all machines have alike many, those of other daemons included. `before` is where the newest schedule has them.
-function Plan:balance(hosts, placed, before, limits, prefer)
-    if not self.total then
-        self.total = {}
-        for host in pairs(self.nodes) do
-            local node, number = ((self.state.parents[1] or {}).nodes or {})[host] or {}, 0
-            for _, there in pairs(node.roles or {}) do
-                for _, daemon in pairs(there.daemons or {}) do number = number + (daemon.instances or 0) end
-            end
-            self.total[host] = number
-        end
-    end
-    for host, number in pairs(before) do self.total[host] = (self.total[host] or 0) - number end
-    placed = place.balance(hosts, placed, { at_most = limits, zones = self.zones, load = self.total, prefer = prefer })
-    for host, number in pairs(placed) do self.total[host] = self.total[host] + number end
-    return placed
 end
 
 -- Places `count` instances of a daemon of a role; `settings` are given to its template, with `instances` added. Options as of
@@ -207,46 +132,16 @@ function Plan:spread(role, daemon, count, settings, options)
     options = options or {}
     local name = role .. "/" .. daemon
     if not tonumber(count) then error(name .. ": expected a number of instances, got " .. tostring(count), 2) end
-    count = math.floor(tonumber(count))
-    room.check(options.needs or {})
-    local hosts = self.hosts
-    if options.hosts then
-        local allowed = func.list_to_set(options.hosts)
-        hosts = func.filter(function(host) return allowed[host] end, hosts)
-    end
-    local before = placement(self.parents, role, daemon)
-    self.room:take(name, nil)
-    local spread = self:chooser(role, hosts, options)
-    local placed, serving, missing
-    local pin = self:pin(role, daemon, before, options)
-    if pin then
-        placed, missing = self:spread_pinned(role, daemon, count, pin, spread, options.hosts)
-        if options.once then
-            local wanted = placed
-            placed = self:spread_once(role, daemon, count, function() return wanted, 0 end, options.off_after)
-        end
-        serving = placed
-    elseif options.once then
-        placed, missing = self:spread_once(role, daemon, count, spread, options.off_after)
-        serving = placed
-        -- What must not run twice has left a machine only when it may run elsewhere.
-        if next(placed) then self:tell_moves(role, daemon, before, placed) end
-    else
-        placed, serving, missing = self:spread_freely(role, daemon, count, spread, before, hosts, options)
-    end
-    self.room:take(name, options.needs, placed)
+    local request = func.merge_tables(options, { role = role, daemon = daemon, count = math.max(math.floor(tonumber(count)), 0) })
+    local pin = self:pin(role, daemon, placement(self.parents, role, daemon), options)
+    request.pin = pin and self:spread_pinned(request, pin)
+    local placed, serving, missing = self.placer:place(request)
     for host, instances in pairs(placed) do
-        self.load[host] = (self.load[host] or 0) + instances
         local roles = self.nodes[host].roles
         roles[role] = roles[role] or { daemons = {} }
         local there = { instances = instances }
         for key, value in pairs(settings or {}) do there[key] = value end
         roles[role].daemons[daemon] = there
-    end
-    if missing > 0 then
-        local why = "cannot place " .. missing .. " of " .. count .. " instances: " .. self:why_no_place(hosts, options)
-        print(name .. ": " .. why)
-        self.problems[name] = why
     end
     return serving, missing
 end
@@ -279,15 +174,15 @@ local function move_command(name, host)
     return ("verwalter action %s move daemon=%s from=%s to=NODE"):format(role, daemon, host)
 end
 
--- Places a pinned daemon. Only additional instances go to new nodes. Returns where it runs, and how many instances have no place.
-function Plan:spread_pinned(role, daemon, count, pin, spread, allowed_hosts)
-    local name = role .. "/" .. daemon
-    pins.scale(pin, count, function(host) return not self.nodes[host] and 2 or self.left[host] and 1 or 0 end)
+-- Places a pinned daemon. Only additional instances go to new nodes. Returns the `Pin` for the placer.
+function Plan:spread_pinned(request, pin)
+    local name, count, allowed_hosts = request.role .. "/" .. request.daemon, request.count, request.hosts
+    pins.scale(pin, count, function(host) return not self.nodes[host] and 2 or self.drained[host] and 1 or 0 end)
     local usable = func.filter_pairs(function(host, number)
-        if self.nodes[host] and not self.left[host] then return host, number end
+        if self.nodes[host] and not self.drained[host] then return host, number end
     end, pin.at)
     local missing = count - func.sum(pin.at)
-    for host, number in pairs(missing > 0 and spread(func.sum(usable) + missing, usable) or {}) do
+    for host, number in pairs(missing > 0 and self.placer:choose(request, func.sum(usable) + missing, usable) or {}) do
         local added = math.min(number - (usable[host] or 0), missing)
         if added > 0 then pin.at[host], missing = (pin.at[host] or 0) + added, missing - added end
     end
@@ -296,7 +191,7 @@ function Plan:spread_pinned(role, daemon, count, pin, spread, allowed_hosts)
         if self.nodes[host] then
             placed[host] = number
             -- `hosts` may be computed or mistyped, so it does not move data.
-            if allowed_hosts and not self.left[host] and not func.contains(allowed_hosts, host) then
+            if allowed_hosts and not self.drained[host] and not func.contains(allowed_hosts, host) then
                 self.problems[name] = ("its persistent volume is on %s, which is not in its `hosts`; add %s there, or copy the data and run: %s")
                     :format(host, host, move_command(name, host))
             end
@@ -307,75 +202,7 @@ function Plan:spread_pinned(role, daemon, count, pin, spread, allowed_hosts)
     end
     pins.update_order(pin)
     self.pinned[name] = pin.order[1] and { at = func.dict_or_nil(pin.at), idle = func.dict_or_nil(pin.idle), order = pin.order }
-    return placed, missing
-end
-
--- What limits the instances of a daemon, which could use `hosts`.
-function Plan:why_no_place(hosts, options)
-    local texts = { options.needs and "each needs " .. room.text(options.needs) }
-    if type(options.at_most) == "number" then texts[#texts + 1] = ("at most %g per node"):format(options.at_most) end
-    texts[#texts + 1] = #hosts == 1 and "1 node is available" or #hosts .. " nodes are available"
-    local unused = {}
-    self:meet()
-    for _, host in ipairs(options.hosts or self.unused) do
-        local is = self.drained[host] and "drained" or not self.nodes[host] and (self.machines[host] and "unreachable" or "not in the cluster")
-        if is and #unused < 5 then unused[#unused + 1] = host .. " is " .. is end
-    end
-    return table.concat(func.array_extend(texts, unused), "; ")
-end
-
--- What may run twice for a moment: returns where it runs, where it serves, and how many have no place.
-function Plan:spread_freely(role, daemon, count, spread, before, hosts, options)
-    local grace = options.grace
-    local name, parent = role .. "/" .. daemon, self.state.parents[1] or {}
-    local move, away = (parent.moving or {})[name], {}
-    -- With those that wait for their machine.
-    local known = func.merge_tables((parent.away or {})[name] or {}, move and move.at or before)
-    if grace then
-        local missing = count
-        for _, host in ipairs(hosts) do missing = missing - (known[host] or 0) end
-        away = moves.away(self.state, known, math.max(missing, 0), grace)
-        self.away[name] = func.dict_or_nil(away)
-        for host in pairs(away) do
-            if not ((parent.away or {})[name] or {})[host] then self:change(role, daemon .. " is waiting for " .. host .. ", which is unreachable") end
-        end
-    end
-    local at, missing = spread(count - func.sum(away), known)
-    self:tell_moves(role, daemon, known, func.merge_tables(away, at))
-    local is_moving = move or options.graceful or moves.is_balanced(self.state, role)
-    for host in pairs(self.left) do is_moving = is_moving or before[host] end
-    if not is_moving then return at, at, missing end
-    local placed, serving
-    placed, serving, self.moving[name] = moves.step(self.state, role, move, before, at)
-    return placed, serving, missing
-end
-
--- For the log of changes: which machines a daemon leaves, whether they are silent, and where it goes.
-function Plan:tell_moves(role, daemon, before, placed)
-    local function more(here, there, show)
-        local hosts = func.filter(function(host) return here[host] > (there[host] or 0) end, func.keys(here))
-        return table.concat(func.map(show, hosts), ", ")
-    end
-    local function why(host) return not self.nodes[host] and " (unreachable)" or self.left[host] and " (drained)" or "" end
-    local left = more(before, placed, function(host) return host .. why(host) end)
-    local taken = more(placed, before, function(host) return host end)
-    if left == "" then return end
-    local asked = moves.is_balanced(self.state, role) and ", to rebalance the cluster" or ""
-    self:change(role, daemon .. " moves off " .. left .. (taken ~= "" and " to " .. taken or "") .. asked)
-end
-
--- The same for what must not run twice: only where it runs now.
-function Plan:spread_once(role, daemon, count, spread, off_after)
-    local name, state = role .. "/" .. daemon, self.state
-    local placed, missing, place = once.place(state, role, daemon, count, {
-        told = func.map(function(roles) return told(roles, role, daemon) end, self.parents), spread = spread, off_after = off_after,
-    })
-    self.once = self.once or {}
-    self.once[name] = place
-    local before = ((state.parents[1] or {}).once or {})[name] or {}
-    if place.waits then print(name .. " is waiting: " .. place.waits) end
-    if place.waits ~= before.waits then self:change(role, daemon .. (place.waits and " is waiting: " .. place.waits or " is no longer waiting")) end
-    return placed, missing
+    return { placed = placed, missing = missing, reason = "it stays with its persistent volume" }
 end
 
 -- An upgrade goes on when all instances of the new version have been ready for so long, seconds.
@@ -388,7 +215,7 @@ local WATCH_PERIOD = 180
 function Plan:conditions(role)
     self:meet()
     local function condition(_, host)
-        local machine = self.nodes[host] and not self.left[host] and self.machines[host]
+        local machine = self.nodes[host] and not self.drained[host] and self.machines[host]
         if not machine then return nil end
         local errors = health.errors(machine, role, self.parents[1] or {})
         return { errors = errors, applied = machine.applied == nil or health.is_applied(machine, role), instances = (machine.instances or {})[role] }
@@ -541,57 +368,27 @@ end
 
 -- For the log of changes.
 function Plan:change(role, text)
-    self.changes[#self.changes + 1] = role .. ": " .. text
+    self.placer:change(role, text)
 end
 
--- What must not run twice and is no longer wanted may run still. It could be wanted again in the next moment.
-function Plan:remember_once()
-    for _, parent in ipairs(self.state.parents) do
-        for name in pairs(parent.once or {}) do
-            local role, daemon = name:match "^(.-)/(.*)$"
-            if role and not (self.once or {})[name] then
-                self:spread_once(role, daemon, 0, function() return {}, 0 end)
-                if not self.once[name].on then self.once[name] = nil end
+-- Tells the operator how to move the pinned daemons that keep a drain from finishing.
+function Plan:explain_drains(drains)
+    for host, drain in pairs(drains) do
+        for name, reason in pairs(drain.left or {}) do
+            if self.pinned[name] then
+                drain.left[name] = reason .. "; after copying the data to another node, run: " .. move_command(name, host)
+                self.problems[name] = self.problems[name] or "its persistent volume is on " .. host .. ", which is drained"
             end
         end
     end
-    self.once = func.dict_or_nil(self.once)
-end
-
--- The machines that operators have drained, with what is left there, and why: { host = { since = ms, left = { ["ROLE/DAEMON"] = text } } }.
-function Plan:drains()
-    for host, left in pairs(self.left) do
-        for role, there in pairs(self.nodes[host].roles) do
-            for daemon in pairs(there.daemons or {}) do
-                local name = role .. "/" .. daemon
-                local move = self.moving[name]
-                if self.held[name] then
-                    left[name] = self.held[name]
-                elseif self.pinned[name] then
-                    left[name] = "it stays with its persistent volume; after copying the data to another node, run: " .. move_command(name, host)
-                    self.problems[name] = self.problems[name] or "its persistent volume is on " .. host .. ", which is drained"
-                elseif move and not move.waits then
-                    left[name] = "moving to another node"
-                elseif move then
-                    left[name] = "will move when " .. (move.ready and move.waits .. " has applied the schedule" or "its replacement is ready on " .. move.waits)
-                else
-                    left[name] = "no other node has capacity for it"
-                    self.problems[name] = "no other node has capacity, so it stays on " .. host .. ", which is drained"
-                end
-            end
-        end
-    end
-    return func.dict_or_nil(func.map_pairs(function(host, since)
-        return { since = since, left = func.dict_or_nil(self.left[host]) }
-    end, self.drained))
 end
 
 -- What the scheduler returns.
 function Plan:schedule()
-    self:remember_once()
-    local drained = self:drains()
-    self.problems = func.merge_tables(self.room:problems(), self.problems)
     local restarts = operations.restart(self, HEALTHY)
+    -- The placer's schedule has its own records and the applications.
+    local schedule = self.placer:finish(func.map_pairs(function(host) return self.nodes[host] end, self.drained))
+    self:explain_drains(schedule.drained or {})
     local has_versions = next(self.versions) ~= nil
     for host, node in pairs(self.nodes) do
         for role, there in pairs(has_versions and node.roles or {}) do
@@ -600,16 +397,13 @@ function Plan:schedule()
                 node.roles[role] = variables and func.merge_tables(variables, there)
             end
         end
-        json.object(node.roles)
+        node.roles = json.object(func.merge_tables(node.roles, (schedule.nodes[host] or {}).roles))
+        schedule.nodes[host] = node
     end
-    local schedule = {
-        restarts = restarts, rollbacks = func.dict_or_nil(self.rollbacks),
-        roles = json.object(self.roles), nodes = json.object(self.nodes),
-        upgrades = self.upgrades, once = self.once, drained = drained, moving = func.dict_or_nil(self.moving), away = func.dict_or_nil(self.away),
-        pinned = func.dict_or_nil(self.pinned), watched = func.dict_or_nil(self.watched),
-        needs = func.dict_or_nil(self.room.wanted), changes = self.changes[1] and self.changes, problems = func.dict_or_nil(self.problems),
-    }
-    for _, finish in ipairs(self.finishers) do finish(schedule) end
+    schedule.roles, schedule.restarts = json.object(func.merge_tables(self.roles, schedule.roles)), restarts
+    for _, key in ipairs { "pinned", "problems", "rollbacks", "upgrades", "watched" } do
+        schedule[key] = func.dict_or_nil(func.merge_tables(self[key] or {}, schedule[key]))
+    end
     return schedule
 end
 

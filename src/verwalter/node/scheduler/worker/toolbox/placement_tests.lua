@@ -2,7 +2,6 @@
 local cluster = require "toolbox/cluster"
 local func = require "toolbox/func"
 local json = require "toolbox/json"
-local place = require "toolbox/place"
 local time = require "toolbox/time"
 local tests = {}
 
@@ -57,14 +56,14 @@ local ZONES = { a1 = "a", a2 = "a", a3 = "a", b1 = "b", c1 = "c" }
 local HOSTS = func.keys(ZONES)
 
 function tests.zones_come_before_machines()
-    same(place.spread(HOSTS, 3, {}, { zones = ZONES }), { a1 = 1, b1 = 1, c1 = 1 })
-    same(place.spread(HOSTS, 6, {}, { zones = ZONES }), { a1 = 1, a2 = 1, b1 = 2, c1 = 2 })
-    same(place.spread(HOSTS, 5, {}, { zones = ZONES, at_most = 1 }), { a1 = 1, a2 = 1, a3 = 1, b1 = 1, c1 = 1 })
+    same(cluster.spread(HOSTS, 3, {}, { zones = ZONES }), { a1 = 1, b1 = 1, c1 = 1 })
+    same(cluster.spread(HOSTS, 6, {}, { zones = ZONES }), { a1 = 1, a2 = 1, b1 = 2, c1 = 2 })
+    same(cluster.spread(HOSTS, 5, {}, { zones = ZONES, at_most = 1 }), { a1 = 1, a2 = 1, a3 = 1, b1 = 1, c1 = 1 })
     -- What is too much leaves the zone that has most, what runs stays.
-    same(place.spread(HOSTS, 3, { a1 = 1, a2 = 1, b1 = 1, c1 = 1 }, { zones = ZONES }), { a2 = 1, b1 = 1, c1 = 1 })
-    same(place.spread(HOSTS, 2, { a1 = 1, a2 = 1 }, { zones = ZONES }), { a1 = 1, a2 = 1 })
+    same(cluster.spread(HOSTS, 3, { a1 = 1, a2 = 1, b1 = 1, c1 = 1 }, { zones = ZONES }), { a2 = 1, b1 = 1, c1 = 1 })
+    same(cluster.spread(HOSTS, 2, { a1 = 1, a2 = 1 }, { zones = ZONES }), { a1 = 1, a2 = 1 })
     -- Among equal zones the idle one.
-    same(place.spread(HOSTS, 1, {}, { zones = ZONES, load = { a1 = 1, b1 = 1 } }), { c1 = 1 })
+    same(cluster.spread(HOSTS, 1, {}, { zones = ZONES, load = { a1 = 1, b1 = 1 } }), { c1 = 1 })
 end
 
 function tests.zones_of_the_state_are_used()
@@ -199,49 +198,15 @@ end
 
 -- Balance ------------------------------------------------------------------------------------------------------------
 
-function tests.balance_moves_no_more_than_needed()
-    same(place.balance({ "a", "b", "c" }, { a = 3, b = 3 }), { a = 2, b = 2, c = 2 })
-    same(place.balance({ "a", "b", "c" }, { a = 2, b = 1 }), { a = 1, b = 1, c = 1 })
-    same(place.balance({ "a", "b" }, { a = 1 }), { a = 1 })
-    same(place.balance({ "a", "b" }, { a = 1 }, { load = { a = 1 } }), { b = 1 })
-    same(place.balance({ "a", "b" }, { a = 4 }, { at_most = { b = 1 } }), { a = 3, b = 1 })
-    same(place.balance(HOSTS, { a1 = 2, a2 = 1 }, { zones = ZONES }), { a2 = 1, b1 = 1, c1 = 1 })
-    same(place.balance(HOSTS, { b1 = 4 }, { zones = ZONES }), { a1 = 1, a2 = 1, b1 = 1, c1 = 1 })
-end
-
 function tests.the_preferred_node_gets_the_first_instance_and_keeps_the_last()
     local hosts, options = { "a", "b", "c" }, { prefer = "c", load = { c = 9 } }
-    same(place.spread(hosts, 2, {}, options), { a = 1, c = 1 })
-    same(place.spread(hosts, 1, { a = 1, b = 1, c = 1 }, options), { c = 1 })
-    same(place.spread(hosts, 0, { c = 1 }, options), {})
-    same(place.spread(hosts, 1, { a = 2 }, options), { a = 1 })
-    same(place.spread({ "a" }, 1, {}, options), { a = 1 })
-    same(place.balance(hosts, { a = 1 }, options), { c = 1 })
-    same(place.balance(hosts, { c = 2 }, options), { a = 1, c = 1 })
-    same(place.balance(HOSTS, { a1 = 1, b1 = 1 }, { zones = ZONES, prefer = "a2", load = { b1 = 1, c1 = 1 } }), { a2 = 1, b1 = 1 })
+    same(cluster.spread(hosts, 2, {}, options), { a = 1, c = 1 })
+    same(cluster.spread(hosts, 1, { a = 1, b = 1, c = 1 }, options), { c = 1 })
+    same(cluster.spread(hosts, 0, { c = 1 }, options), {})
+    same(cluster.spread(hosts, 1, { a = 2 }, options), { a = 1 })
+    same(cluster.spread({ "a" }, 1, {}, options), { a = 1 })
     options.at_most = { c = 0 }
-    same(place.spread(hosts, 1, {}, options), { a = 1 })
-    same(place.balance(hosts, { a = 1 }, options), { a = 1 })
-end
-
-function tests.balance_is_even_and_stable()
-    for _ = 1, 300 do
-        local before, hosts, zones, load = {}, {}, {}, {}
-        for i = 1, math.random(2, 8) do
-            local host = "h" .. i
-            hosts[i], before[host], load[host] = host, math.random(0, 5), math.random(0, 5)
-            zones[host] = "z" .. math.random(3)
-        end
-        local options = { zones = math.random(2) == 1 and zones or nil, load = load, prefer = hosts[math.random(8)] }
-        local after = place.balance(hosts, before, options)
-        assert(not options.prefer or not next(after) or after[options.prefer])
-        assert(func.sum(after) == func.sum(before))
-        same(place.balance(hosts, after, options), after)
-        if not options.zones then
-            local counts = func.sorted(func.map(function(host) return after[host] or 0 end, hosts))
-            assert(counts[#counts] - counts[1] <= 1)
-        end
-    end
+    same(cluster.spread(hosts, 1, {}, options), { a = 1 })
 end
 
 function tests.machines_that_are_back_get_their_share_when_asked()

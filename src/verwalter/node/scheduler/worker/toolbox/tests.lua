@@ -148,7 +148,7 @@ function tests.plans_balance_several_daemons()
     plan:spread("x", "one", 1)
     plan:spread("x", "two", 1)
     local placed = plan:spread("y", "three", 2, {}, { hosts = { "b", "c", "unknown" } })
-    same(plan.load, { a = 1, b = 2, c = 1 })
+    same(plan:spread("y", "four", 2), { a = 1, c = 1 })
     same(placed, { b = 1, c = 1 })
 end
 

@@ -2,8 +2,8 @@
 local func = require "toolbox/func"
 local health = require "toolbox/health"
 local json = require "toolbox/json"
-local network = require "toolbox/applications/members"
-local once = require "toolbox/once"
+local network = require "previous/applications/members"
+local once = require "previous/once"
 local version = require "toolbox/version"
 local input = {}
 
