@@ -13,7 +13,7 @@ refused() {
 }
 
 @test "supplementary groups apply if the sandbox allows them" {
-    script s 'supplementary-group-ids: [33, 44]' <<< 'id -G'
+    script s 'supplementary-group-ids: [33, 44]' <<< 'echo $(sed -n s/^Groups://p /proc/self/status)'
     [ "$(inside s)" = '0 33 44' ]
     sed -i 's/^allow-groups.*/allow-groups: [0-40]/' "$L/sandboxes/app.yaml"
     refused 'supplementary-group-ids: 44 is not in' 'supplementary-group-ids: [33, 44]'

@@ -119,11 +119,11 @@ SH
     run -7 --separate-stderr on exec app/web.1 -- sh -c 'echo "$LITHOS_NAME"; echo problem > /dev/stderr; exit 7'
     [ "$output $stderr" = 'app/web.1 problem' ]
     [ "$(on exec app/web yes | head -n 1)" = y ]
-    run -1 on exec app/web missing
+    run -127 on exec app/web missing
     contains "$output" 'app/web.0: cannot execute "missing"'
     printf '#!/missing/python\n' > "$IMAGE/config/tool"
     chmod 755 "$IMAGE/config/tool"
-    run -1 on exec app/web /config/tool
+    run -126 on exec app/web /config/tool
     contains "$output" 'needs the interpreter "/missing/python"'
     run -1 on exec app/idle true
     contains "$output" 'app/idle is not running'
@@ -148,7 +148,7 @@ SH
     kill -TERM "$TREE"
     eventually running 0
     wait_for_client
-    [ "$code" = 1 ]
+    [ "$code" = 137 ]
     grep -q 'the container stopped' "$L/errors"
 }
 

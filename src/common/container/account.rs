@@ -67,6 +67,9 @@ fn usable_home(user: &PasswdEntry) -> Option<String> {
 
 /// Resolves `USER[:GROUP]` against the given users and groups. Without `GROUP`, the user gets its primary and
 /// supplementary groups. An unknown numeric UID gets group 0.
+///
+/// As in Docker, the primary group is also a supplementary one, so that a setgid program cannot shed it. Root is the
+/// exception, because it keeps the developer's host groups only while it has no others.
 fn resolve_account(
     spec: &str,
     users: &[PasswdEntry],
@@ -84,22 +87,25 @@ fn resolve_account(
     let uid = passwd_entry.map(|user| user.uid).or(numeric_id);
     let uid = uid.ok_or_else(|| format!("user {name:?}"))?;
     let home = passwd_entry.and_then(usable_home);
-    if let Some(group) = group {
-        let named = groups.iter().find(|g| g.name == group).map(|g| g.gid);
-        let gid = named.or_else(|| group.parse().ok());
-        return Ok(ImageUserAccount {
-            uid,
-            gid: gid.ok_or_else(|| format!("group {group:?}"))?,
-            groups: Vec::new(),
-            home,
-        });
+    let gid = match group {
+        None => passwd_entry.map_or(0, |user| user.gid),
+        Some(group) => {
+            let named = groups.iter().find(|g| g.name == group).map(|g| g.gid);
+            let gid = named.or_else(|| group.parse().ok());
+            gid.ok_or_else(|| format!("group {group:?}"))?
+        }
+    };
+    let is_member = |entry: &&EtcGroupEntry| {
+        group.is_none() && passwd_entry.is_some_and(|user| entry.members.contains(&user.name))
+    };
+    let mut groups = Vec::from_iter(groups.iter().filter(is_member).map(|entry| entry.gid));
+    if uid != 0 && !groups.contains(&gid) {
+        groups.push(gid);
     }
-    let is_member =
-        |group: &&EtcGroupEntry| passwd_entry.is_some_and(|user| group.members.contains(&user.name));
     Ok(ImageUserAccount {
         uid,
-        gid: passwd_entry.map_or(0, |user| user.gid),
-        groups: groups.iter().filter(is_member).map(|group| group.gid).collect(),
+        gid,
+        groups,
         home,
     })
 }
@@ -125,15 +131,16 @@ mod tests {
         let node = ImageUserAccount {
             uid: 1000,
             gid: 1001,
-            groups: vec![29],
+            groups: vec![29, 1001],
             home: Some("/home/node".into()),
         };
         assert_eq!(account("node"), Ok(node.clone()));
         assert_eq!(account("1000"), Ok(node));
-        let ids = |text| account(text).map(|p| (p.uid, p.gid, p.groups.len(), p.home.is_some()));
-        assert_eq!(ids("node:audio"), Ok((1000, 29, 0, true)));
-        assert_eq!(ids("5:6"), Ok((5, 6, 0, false)));
-        assert_eq!(ids("7"), Ok((7, 0, 0, false)));
+        let ids = |text| account(text).map(|p| (p.uid, p.gid, p.groups, p.home.is_some()));
+        assert_eq!(ids("node:audio"), Ok((1000, 29, vec![29], true)));
+        assert_eq!(ids("5:6"), Ok((5, 6, vec![6], false)));
+        assert_eq!(ids("7"), Ok((7, 0, vec![0], false)));
+        assert_eq!(ids("root"), Ok((0, 0, vec![], true)));
         assert_eq!(ids("nobody").unwrap_err(), "user \"nobody\"");
         assert_eq!(ids("0:wheel").unwrap_err(), "group \"wheel\"");
     }

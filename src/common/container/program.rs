@@ -51,6 +51,15 @@ pub fn failed_attempt<'a>(
         .or_else(|| attempts().find(|(path, _)| path.exists()))
 }
 
+/// Returns a shell's exit code for a program that could not be executed at any of `paths`.
+pub fn failure_exit_code(paths: &[PathBuf]) -> u8 {
+    if paths.iter().any(|path| path.exists()) {
+        126
+    } else {
+        127
+    }
+}
+
 /// Returns the likely cause of an `error` of execve(2). The caller must be in the container.
 pub fn failure_hint(path: &Path, error: &io::Error) -> Option<String> {
     let errno = error.raw_os_error()?;

@@ -230,7 +230,8 @@ pub struct ContainerExecRequest {
     pub overrides: Option<AllowedOverrides>,
 }
 
-/// The exit code of a program of `lithos exec`, or the reason why it could not start.
+/// The exit code of a program of `lithos exec`, or the reason why it could not start. An exit code may follow
+/// the reason.
 pub type ContainerExecResult = Result<u8, String>;
 
 impl RunningContainerStatusRecord {

@@ -26,6 +26,7 @@ use crate::tree::lifecycle::split_name;
 use crate::tree::takeover::adoption::{AdoptedContainer, scan_containers};
 
 const DEFAULT_PROGRAM: &str = "sh";
+const KILLED_EXIT_CODE: u8 = 128 + libc::SIGKILL as u8;
 const HANDLED_SIGNALS: [i32; 5] = [
     libc::SIGHUP,
     libc::SIGINT,
@@ -65,10 +66,13 @@ fn run(options: ExecOptions) -> Result<i32, String> {
         overrides: None,
     };
     let settings = options.overrides.resolve().or_inherited()?;
-    let exit_code = run_in_container(&service, &found, &records, request, settings);
-    exit_code
-        .map(i32::from)
-        .map_err(|e| format!("{}: {e}", found.container.name))
+    let name = &found.container.name;
+    let result = run_in_container(&service, &found, &records, request, settings);
+    let (exit_code, error) = result.map_err(|e| format!("{name}: {e}"))?;
+    if let Some(reason) = error {
+        EXEC.fatal(&format!("{name}: {reason}"));
+    }
+    Ok(exit_code.into())
 }
 
 /// Returns the UID and GID maps of a process. They are empty if the process has no user namespace of its own.
@@ -85,7 +89,7 @@ fn run_in_container(
     records: &ContainerRecordStore,
     mut request: ContainerExecRequest,
     settings: ServiceSettingOverrides,
-) -> io::Result<u8> {
+) -> io::Result<(u8, Option<String>)> {
     let status = records.knot_status(&found.container.name);
     let status = status.filter(|status| status.applies_overrides || settings.is_empty());
     let Some((logs, mut uid)) = status.and_then(|status| status.logs.zip(status.exec_uid)) else {
@@ -138,11 +142,12 @@ fn run_in_container(
     relay_until_exit(&mut relay, &session, &signals)
 }
 
+/// Returns the exit code, and the reason if the program did not start or was killed with its container.
 fn relay_until_exit(
     relay: &mut ExecStreamRelay,
     session: &FdPassingSocket,
     signals: &SignalReceiver,
-) -> io::Result<u8> {
+) -> io::Result<(u8, Option<String>)> {
     loop {
         let mut fds = vec![session.as_fd(), signals.fd()];
         fds.extend(relay.output_fds());
@@ -162,10 +167,17 @@ fn relay_until_exit(
     // A background process may keep the streams open, so only the output that is already there is copied.
     while relay.copy_output()? && !poll::wait(&[signals.fd()], Some(Instant::now()))?.contains(&true) {}
     // If init left a signal unread, the kernel reports a reset connection before it delivers the result.
-    let Some((packet, _)) = session.receive()?.or(session.receive()?) else {
-        return Err(io::Error::other(
-            "the program was killed because the container stopped; see `lithos ps`",
-        ));
-    };
-    serde_json::from_slice::<ContainerExecResult>(&packet)?.map_err(io::Error::other)
+    let packets = [session.receive()?, session.receive()?, session.receive()?];
+    let mut exit_code = KILLED_EXIT_CODE;
+    let mut error = None;
+    if packets.iter().all(Option::is_none) {
+        error = Some("the program was killed because the container stopped".into());
+    }
+    for (packet, _) in packets.into_iter().flatten() {
+        match serde_json::from_slice::<ContainerExecResult>(&packet)? {
+            Ok(code) => exit_code = code,
+            Err(reason) => (exit_code, error) = (1, Some(reason)),
+        }
+    }
+    Ok((exit_code, error))
 }

@@ -112,11 +112,10 @@ pub const EXEC: CliProgramSpec = CliProgramSpec {
             "EXIT STATUS",
             &[
                 ("0", "The program succeeded."),
-                (
-                    "1",
-                    "The service is not running, the program cannot be executed, or the container stopped.",
-                ),
+                ("1", "The service is not running, or an option is not allowed."),
                 ("2", "Invalid command line."),
+                ("126", "The program cannot be executed."),
+                ("127", "The program was not found."),
                 (
                     "other",
                     "The exit code of the program, or 128 plus the number of the signal that killed it.",

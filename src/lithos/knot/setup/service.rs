@@ -88,7 +88,7 @@ pub fn start_with_timeout(
 }
 
 /// Starts a process like [`start`], but returns without waiting for `execve`. If the start fails, the child
-/// sends its error message on the returned socket and exits with code 1.
+/// sends its error message on the returned socket and exits with code 1, or with 126 or 127 as a shell does.
 pub fn start_in_background(
     process: &ContainerProcessSpec,
     ids: &ContainerUidGidSettings,
@@ -113,9 +113,9 @@ pub fn start_in_background(
     match process::fork(namespaces)? {
         ForkParentOrChild::Child => {
             drop(parent_end);
-            let reason = exec_service(process, ids, descriptors, child_end.as_fd());
+            let (code, reason) = exec_service(process, ids, descriptors, child_end.as_fd());
             let _ = write!(File::from(child_end), "{reason}");
-            process::exit_now(1)
+            process::exit_now(code.into())
         }
         ForkParentOrChild::Parent(child) => Ok((child, parent_end)),
     }
@@ -150,16 +150,16 @@ fn step(description: impl std::fmt::Display) -> impl FnOnce(io::Error) -> String
     move |e| format!("{description}: {e}")
 }
 
-/// Prepares the child process and executes the program. Returns only on failure, with the reason.
+/// Prepares the child process and executes the program. Returns only on failure, with the exit code and the reason.
 /// `error_fd` stays open until `execve`.
 fn exec_service(
     process: &ContainerProcessSpec,
     ids: &ContainerUidGidSettings,
     descriptors: &ServiceFileDescriptors<'_>,
     error_fd: BorrowedFd<'_>,
-) -> String {
+) -> (u8, String) {
     if let Err(failure) = prepare(process, ids, descriptors, error_fd) {
-        return failure;
+        return (1, failure);
     }
     let words = std::iter::once(&process.program).chain(&process.arguments);
     let argv: Vec<_> = words.map(Into::into).collect();
@@ -170,16 +170,23 @@ fn exec_service(
     if process.seccomp
         && let Err(e) = seccomp_profile::install()
     {
-        return format!("cannot install the seccomp filter (the kernel needs CONFIG_SECCOMP_FILTER): {e}");
+        return (
+            1,
+            format!("cannot install the seccomp filter (the kernel needs CONFIG_SECCOMP_FILTER): {e}"),
+        );
     }
     let errors = program::exec(&paths, &argv, &environment);
-    let Some((path, error)) = program::failed_attempt(name, &paths, &errors) else {
-        return format!("cannot execute {name:?}: not found in the container's PATH");
+    let reason = match program::failed_attempt(name, &paths, &errors) {
+        None => "not found in the container's PATH".into(),
+        Some((path, error)) => match program::failure_hint(path, error) {
+            Some(hint) => format!("{error}; {hint}"),
+            None => error.to_string(),
+        },
     };
-    match program::failure_hint(path, error) {
-        Some(hint) => format!("cannot execute {name:?}: {error}; {hint}"),
-        None => format!("cannot execute {name:?}: {error}"),
-    }
+    (
+        program::failure_exit_code(&paths),
+        format!("cannot execute {name:?}: {reason}"),
+    )
 }
 
 fn enter_workdir(process: &ContainerProcessSpec) -> Result<(), String> {
@@ -239,7 +246,12 @@ fn prepare(
     rlimits::apply_before_setup(process).map_err(step(
         "cannot set resource limits (lower this value in the container file)",
     ))?;
-    process::set_ids(uid, gid, Some(&ids.groups)).map_err(step(format!(
+    // As in Docker and after a login, the primary group is also a supplementary one.
+    let mut groups = ids.groups.clone();
+    if !groups.contains(&gid) {
+        groups.push(gid);
+    }
+    process::set_ids(uid, gid, Some(&groups)).map_err(step(format!(
         "cannot switch to user {uid} and group {gid} (`uid-map` and `gid-map` in the sandbox or container \
          file must include these container IDs)"
     )))?;

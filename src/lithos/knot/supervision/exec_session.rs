@@ -101,12 +101,10 @@ impl ContainerExecSession {
                 .take(service::MAX_ERROR_BYTES / 2)
                 .read_to_string(&mut error);
         }
-        let result = if error.is_empty() {
-            Ok(status.exit_code())
-        } else {
-            Err(error)
-        };
-        send_result(&self.client, &result);
+        if !error.is_empty() {
+            send_result(&self.client, &Err(error));
+        }
+        send_result(&self.client, &Ok(status.exit_code()));
         true
     }
 

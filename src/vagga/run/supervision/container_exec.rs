@@ -15,6 +15,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use common::container::program::failure_exit_code;
 use nix::fcntl::OFlag;
 use sys::namespace::{self, is_current, owner, setns};
 use sys::path::ConfinedRootDir;
@@ -99,12 +100,18 @@ fn supervise(
         .map_err(fail)?;
     let program = ProgramInvocation::new(&CommandScriptOrArgv::Command(argv.to_vec()), &[], &[]);
     let interactive = InteractiveDefaults::detect();
+    let exec_program = |environ: &EnvironmentVariableMap| {
+        let failure = program.exec(environ);
+        failure.with_exit(failure_exit_code(
+            &program.candidate_paths(environ).unwrap_or_default(),
+        ))
+    };
     let exec = || match prepare_exec(&target, overrides, interactive.as_ref()) {
         // The error about a missing program must still reach the caller.
         Ok(environ) if detaches && is_executable(&program, &environ) => detach::release_caller()
             .err()
-            .unwrap_or_else(|| program.exec(&environ)),
-        Ok(environ) => program.exec(&environ),
+            .unwrap_or_else(|| exec_program(&environ)),
+        Ok(environ) => exec_program(&environ),
         Err(e) => e.with_context("cannot start the program").with_exit(exit::SETUP),
     };
     let mut launcher = RunningCommandEventLoop::new(None, None)?;
