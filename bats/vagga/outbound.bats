@@ -133,9 +133,15 @@ PYTHON
     contains "$output" "$command"
 }
 
-@test "the output of a failing slirp4netns is shown" {
+@test "a failing slirp4netns stops up with its output, unless all services are internal" {
     printf '#!/bin/sh\necho no tap device >&2\nexit 1\n' >bin/slirp4netns
     chmod +x bin/slirp4netns
-    start_group
-    grep 'slirp4netns failed: no tap device' log
+    run -121 user_vagga up
+    contains "$output" 'slirp4netns failed: no tap device'
+    lacks "$output" finished
+    sed -i 's/ip: 172.23.0.1,/& internal: true,/' vagga.yaml
+    user_vagga up -d 3>&-
+    sed -i 's/ internal: true,//' vagga.yaml
+    run -121 user_vagga up -d
+    contains "$output" 'slirp4netns failed: no tap device'
 }

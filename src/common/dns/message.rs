@@ -1,14 +1,15 @@
 //! Builds DNS responses (RFC 1035) from a hosts file. This module performs no I/O.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 
-use super::hosts::addresses_of;
+use super::hosts::{addresses_of, entries, is_hostname};
 
 const HEADER_BYTES: usize = 12;
 const MAX_LABEL_BYTES: u8 = 63;
 /// The type and class of a question.
 const IPV4_QUESTION: [u8; 4] = [0, 1, 0, 1];
 const IPV6_QUESTION: [u8; 4] = [0, 28, 0, 1];
+const REVERSE_QUESTION: [u8; 4] = [0, 12, 0, 1];
 const TTL_SECONDS: u32 = 10;
 /// Response codes.
 pub const SERVER_FAILURE: u8 = 2;
@@ -53,29 +54,54 @@ impl<'a> DnsQuery<'a> {
         })
     }
 
-    /// Returns the response if the name is in the text `hosts`.
+    /// Returns the response if the name or the address in the question is in the text `hosts`.
     pub fn resolve(&self, hosts: &str) -> Option<Vec<u8>> {
+        if let Some(name) = self.reverse_name(hosts) {
+            return Some(self.response(0, self.answer(REVERSE_QUESTION, &name).as_slice()));
+        }
         let mut addresses = Vec::from_iter(addresses_of(hosts, &self.name));
         addresses.first()?;
         addresses.dedup();
-        let answers = addresses.into_iter().filter_map(|address| {
-            let (kind, data) = match address {
-                IpAddr::V4(ip) => (IPV4_QUESTION, ip.octets().to_vec()),
-                IpAddr::V6(ip) => (IPV6_QUESTION, ip.octets().to_vec()),
-            };
-            let name_pointer = [0xc0, HEADER_BYTES as u8];
-            self.question.ends_with(&kind).then(|| {
-                [
-                    &name_pointer[..],
-                    &kind,
-                    &TTL_SECONDS.to_be_bytes(),
-                    &[0, data.len() as u8],
-                    &data,
-                ]
-                .concat()
-            })
+        let answers = addresses.into_iter().filter_map(|address| match address {
+            IpAddr::V4(ip) => self.answer(IPV4_QUESTION, &ip.octets()),
+            IpAddr::V6(ip) => self.answer(IPV6_QUESTION, &ip.octets()),
         });
         Some(self.response(0, &Vec::from_iter(answers.take(MAX_ANSWERS))))
+    }
+
+    /// Returns the first name of the IPv4 address in a reverse lookup, as a sequence of labels.
+    fn reverse_name(&self, hosts: &str) -> Option<Vec<u8>> {
+        let reversed: Ipv4Addr = self
+            .name
+            .to_lowercase()
+            .strip_suffix(".in-addr.arpa")?
+            .parse()
+            .ok()?;
+        let address = Ipv4Addr::from_bits(reversed.to_bits().swap_bytes()).to_string();
+        let mut names = entries(hosts)
+            .filter(|(other, _)| *other == address)
+            .flat_map(|(_, names)| names);
+        let mut labels = Vec::new();
+        for label in names.find(|name| is_hostname(name))?.split_terminator('.') {
+            let length = u8::try_from(label.len()).ok();
+            labels.push(length.filter(|length| (1..=MAX_LABEL_BYTES).contains(length))?);
+            labels.extend(label.bytes());
+        }
+        labels.push(0);
+        Some(labels)
+    }
+
+    /// Returns a record with `data` if the question has the type `kind`.
+    fn answer(&self, kind: [u8; 4], data: &[u8]) -> Option<Vec<u8>> {
+        let name_pointer = [0xc0, HEADER_BYTES as u8];
+        let record = [
+            &name_pointer[..],
+            &kind,
+            &TTL_SECONDS.to_be_bytes(),
+            &[0, data.len() as u8],
+            data,
+        ];
+        self.question.ends_with(&kind).then(|| record.concat())
     }
 
     pub fn failure(&self, code: u8) -> Vec<u8> {
@@ -107,6 +133,16 @@ mod tests {
         );
         assert_eq!(query.resolve("::1\tapi\n").unwrap().len(), QUERY.len());
         assert_eq!(query.resolve("172.23.0.2\tweb\n"), None);
+    }
+
+    #[test]
+    fn a_known_address_gets_its_first_name() {
+        let packet = b"id\x01\0\0\x01\0\0\0\0\0\0\x012\x010\x0223\x03172\x07in-addr\x04ARPA\0\0\x0c\0\x01";
+        let query = DnsQuery::parse(packet).unwrap();
+        let response = query.resolve("172.23.0.3 db\n172.23.0.2 +front\n172.23.0.2 api.test web\n");
+        assert!(response.unwrap().ends_with(b"\0\x0a\x03api\x04test\0"));
+        assert_eq!(query.resolve("172.23.0.3 db\n"), None);
+        assert_eq!(query.resolve(&format!("172.23.0.2 {}\n", "a".repeat(64))), None);
     }
 
     #[test]

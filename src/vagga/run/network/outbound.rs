@@ -125,7 +125,8 @@ pub fn check_tun_access() -> Result<(), VaggaError> {
     let opened = File::options().read(true).write(true).open(TUN_DEVICE_FILE);
     opened.map(drop).map_err(|e| {
         unavailable(&format!("cannot open {TUN_DEVICE_FILE}: {e}")).with_hint(format!(
-            "as root, run `modprobe tun; chmod 666 {TUN_DEVICE_FILE}`"
+            "as root, run `modprobe tun; chmod 666 {TUN_DEVICE_FILE}`, or pass that device to the container that runs \
+             vagga; if the services need only each other, set `internal: true` on their networks"
         ))
     })
 }

@@ -79,6 +79,8 @@ pub struct ServiceGroupNetwork {
     inherited_hosts: String,
     /// Whether the hosts outside the group are private to the service that lists them, as in Docker.
     has_private_hosts: bool,
+    /// The name of the Compose project, with which each service also resolves as `PROJECT-SERVICE-1`.
+    pub project_name: Option<String>,
 }
 
 impl ServiceGroupNetwork {
@@ -154,6 +156,7 @@ impl ServiceGroupNetwork {
             name_servers,
             inherited_hosts,
             has_private_hosts,
+            project_name: None,
             gateway,
             topology,
             roles,
@@ -206,7 +209,12 @@ impl ServiceGroupNetwork {
         let shared = self.topology_for(None);
         let mut text = shared.host_entries(self.host_address) + &shared.hosts();
         for node in &self.topology.nodes {
-            text.extend(settings_entries(node).map(|entry| format!("{}\t{entry}\n", node.ip)));
+            let container_name = self
+                .project_name
+                .iter()
+                .map(|project| format!("{project}-{}-1", node.name));
+            let entries = container_name.chain(settings_entries(node));
+            text.extend(entries.map(|entry| format!("{}\t{entry}\n", node.ip)));
         }
         text
     }
@@ -246,17 +254,23 @@ impl ServiceGroupNetwork {
         if self.has_isolation() {
             namespaces.isolate(&self.topology)?;
         }
-        if self.uses_user_mode_network {
-            // A host that has the program may be unable to run it, as in a CI container without a tun device.
-            // Its user cannot change that, and most services need only each other.
-            let started = UserModeNetworkProgram::find()?.start(&namespaces);
-            namespaces.outbound = started.inspect_err(|e| log::error!("{}", e.report())).ok();
+        let has_bridge_command = self.roles.contains(&ServiceNetworkAttachment::Bridge);
+        if has_bridge_command || self.topology.nodes.iter().any(|node| !node.is_internal) {
+            self.connect_outbound(&mut namespaces)?;
         }
         if self.topology.has_dns_server {
             let hosts = self.dns_entries();
             namespaces.dns_server = Some(ServiceDnsServer::start(&namespaces, &hosts, &self.name_servers)?);
         }
         Ok(namespaces)
+    }
+
+    /// Starts slirp4netns or pasta. Only a service outside internal networks needs that program and its tun device.
+    fn connect_outbound(&self, namespaces: &mut ServiceGroupNamespaces) -> Result<(), VaggaError> {
+        if self.uses_user_mode_network && namespaces.outbound.is_none() {
+            namespaces.outbound = Some(UserModeNetworkProgram::find()?.start(namespaces)?);
+        }
+        Ok(())
     }
 
     fn has_isolation(&self) -> bool {
@@ -277,6 +291,9 @@ impl ServiceGroupNetwork {
             .as_ref()
             .map(|network| validate_service(name, network))
             .transpose()?;
+        if node.as_ref().is_some_and(|node| !node.is_internal) {
+            self.connect_outbound(namespaces)?;
+        }
         let had_isolation = self.has_isolation();
         let nodes = &mut self.topology.nodes;
         match (self.roles.get(index), node) {

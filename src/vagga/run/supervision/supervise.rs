@@ -47,7 +47,10 @@ pub fn run(
         mode => (mode, selected.clone()),
     };
     let isolate = context.globals.isolate_network || info.common.isolate_network;
-    let network = ServiceGroupNetwork::new(&children, isolate, info.keeps_running())?;
+    let mut network = ServiceGroupNetwork::new(&children, isolate, info.keeps_running())?;
+    if let (Some(network), true) = (&mut network, context.project.is_compose_group(name)) {
+        network.project_name = Some(context.project.compose.name.clone());
+    }
     // If services define their own networks, the service group uses those instead of joining the network of
     // its prerequisites.
     let joined = prerequisites.network.filter(|_| network.is_none());

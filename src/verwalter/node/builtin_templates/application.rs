@@ -59,7 +59,7 @@ pub(super) fn apply(steps: &mut BuiltinRenderSteps<'_, '_>) -> Result<(), RoleRe
         return Ok(());
     }
     let variables: ApplicationRoleVariables = steps.variables()?;
-    let hosts = hosts_file(&variables).map_err(refused)?;
+    let hosts = hosts_file(application, &variables).map_err(refused)?;
     let processes = processes_file(&variables).map_err(refused)?;
     let paths = read_host_paths(application).map_err(refused)?;
     let directory = DataDirectory::of(application)
@@ -222,7 +222,8 @@ fn check_name(name: &str) -> Result<(), String> {
     ))
 }
 
-pub(super) fn hosts_file(variables: &ApplicationRoleVariables) -> Result<String, String> {
+/// Each service also has the name that Compose gives to its first container.
+pub(super) fn hosts_file(application: &str, variables: &ApplicationRoleVariables) -> Result<String, String> {
     let mut text = String::from("127.0.0.1 localhost\n");
     for (service, address) in &variables.hosts {
         check_name(service)?;
@@ -235,6 +236,11 @@ pub(super) fn hosts_file(variables: &ApplicationRoleVariables) -> Result<String,
                 return Err(format!("invalid alias {alias:?}; use letters, digits and _.-"));
             }
             text += &format!(" {alias}");
+        }
+        let container_name = format!("{application}-{service}-1");
+        if !variables.hosts.contains_key(&container_name) && !variables.aliases.contains_key(&container_name)
+        {
+            text += &format!(" {container_name}");
         }
         if let Some(sources) = variables.hidden_from.get(service) {
             text += HIDDEN_FROM;

@@ -168,7 +168,7 @@ fn process_names_cannot_add_hosts_or_select_other_files() {
     for name in HOSTILE_TEXTS.into_iter().chain(["../x"]) {
         let variables = json!({"hosts": {name: "10.201.0.2"}, "entries": {"web": {"process": name}}});
         let variables = from_value(variables).unwrap();
-        assert!(application::hosts_file(&variables).is_err(), "{name:?}");
+        assert!(application::hosts_file("shop", &variables).is_err(), "{name:?}");
         assert!(application::processes_file(&variables).is_err(), "{name:?}");
     }
 }
@@ -177,18 +177,21 @@ fn process_names_cannot_add_hosts_or_select_other_files() {
 fn an_alias_replaces_a_service_of_its_name_and_cannot_add_hosts() {
     let hosts = json!({"db": "10.201.0.2", "postgres": "10.201.0.3"});
     let hosts_file = |alias: &str| {
-        application::hosts_file(&from_value(json!({"hosts": hosts, "aliases": {alias: "postgres"}})).unwrap())
+        application::hosts_file(
+            "shop",
+            &from_value(json!({"hosts": hosts, "aliases": {alias: "postgres"}})).unwrap(),
+        )
     };
     assert_eq!(
         hosts_file("db").unwrap(),
-        "127.0.0.1 localhost\n10.201.0.3 postgres db\n"
+        "127.0.0.1 localhost\n10.201.0.3 postgres db shop-postgres-1\n"
     );
     assert!(hosts_file("db\n192.0.2.1 web").is_err());
     let isolated = from_value(json!({"hosts": {"db": "10.201.0.2"}, "hidden_from": {"db": [4, 5]}})).unwrap();
     assert!(
-        application::hosts_file(&isolated)
+        application::hosts_file("shop", &isolated)
             .unwrap()
-            .ends_with(" db # hidden from 4 5\n")
+            .ends_with(" db shop-db-1 # hidden from 4 5\n")
     );
 }
 
