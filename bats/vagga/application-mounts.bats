@@ -140,6 +140,12 @@ services:
     deploy: { replicas: 2, resources: { limits: { memory: 0.5g, cpus: "1.5" } } }
     ulimits: { nofile: { soft: 2048, hard: 4096 } }
     umask: 0027
+    group_add: [4000]
+    tmpfs: ["/scratch:mode=770,uid=7"]
+    secrets: [{ source: token, uid: "7", mode: 0400 }]
+    configs: [{ source: script, mode: 0755 }]
+secrets: { token: { environment: COMPOSE_PROJECT_NAME } }
+configs: { script: { content: exit } }
 YAML
     install -D /dev/null site/index.html
     commit
@@ -148,6 +154,8 @@ YAML
     released "$summary" '[["proxy"], 2, 536870912, "job"]'
     released '[p["api"]["port"], p["api"]["on_unhealthy"], v.get("rollback_on_errors")]' '[9000, "restart", null]'
     has "$(container_file web)" 127.0.0.1:2019 'cpu-quota: 150' 'nofile: {soft: 2048, hard: 4096}' 'umask: 0o27'
+    has "$(container_file web)" 'supplementary-group-ids: [4000]' 'mode: 0o770, user: 7, group: 0' 'mode: 0o400, user: 7, group: 0' \
+        '/script: !File {content: "exit", mode: 0o755, user: 0' 'files: {token: ""}'
     has "$(container_file proxy)" 'tcp: "80"' /healthy 'old: "192.0.2.7"'
     has "$(container_file api)" /healthy '/tmp: !Scratch' 'keep-running: true'
     lacks "$(container_file api)" writable-root
@@ -270,10 +278,11 @@ YAML
     has "$output" 'config/notes, config/users' 'secret --on shop MYSQL_ROOT_PASSWORD'
     lacks "$output" '"published"'
     vagga --on shop _secret MYSQL_ROOT_PASSWORD --random
+    chmod 600 config/users
     echo admin | vagga --on shop _secret --file config/users
     echo 'ignore: ["untracked-files:config/notes"]' >> shop.deploy.yaml
     deploy
-    has "$(container_file web)" '/config/users: !File'
+    has "$(container_file web)" '/config/users: !File {content: "@{secret:file.config-2fusers}", mode: 0o600}'
     git init -q config/theme
     echo .htpasswd > config/theme/.gitignore
     git -C config/theme add .

@@ -34,6 +34,35 @@ prints() {
 }
 
 # bats test_tags=ranges,ids
+@test "a Compose service gets its groups, the owners and modes of its files, and Docker's names" {
+    write_project < /dev/null
+    rm vagga.yaml
+    printf '%s\n' 'FROM scratch' 'ADD busybox.tar /' 'ENV PATH=/bin' 'RUN echo staff:x:50: > /etc/group' > Dockerfile
+    echo TOKEN=secret > .env
+    cat > compose.yaml <<'YAML'
+name: shop
+services:
+  web:
+    build: .
+    command: sleep 900
+    user: "7:8"
+    group_add: [staff, 4000]
+    tmpfs: ["/scratch:mode=770,uid=7,gid=50"]
+    volumes: [{type: tmpfs, target: /memory, tmpfs: {mode: 0700}}]
+    secrets: [{source: token, uid: "7", mode: 0400}]
+    configs: [{source: script, mode: 0755}]
+secrets: {token: {environment: TOKEN}}
+configs: {script: {content: "#!/bin/sh\necho ran"}}
+YAML
+    vagga up -d
+    prints '8 50 4000' exec web sh -c 'echo $(sed -n s/^Groups://p /proc/self/status)'
+    prints $'770 7:50\n700 0:0\n400 7:0\n755 0:0' exec web stat -c '%a %u:%g' /scratch /memory /run/secrets/token /script
+    prints 'ran secret' exec web sh -c 'echo $(/script) $(cat /run/secrets/token)'
+    contains "$(vagga exec web nslookup shop-web-1)" 172.23.0.2
+    contains "$(vagga exec web nslookup 172.23.0.2)" 'name = web'
+}
+
+# bats test_tags=ranges,ids
 @test "an image's user writes to the project, its home and its volumes, and _exec enters every service" {
     app_project <<'YAML'
 up: !Supervise

@@ -325,6 +325,27 @@ has_data() {
     [ -z "$(ls -A .vagga/.lnk/.service-roots)" ]
 }
 
+@test "another image name recreates a running or stopped service, and another dependency does not" {
+    up_with() {
+        echo "services: {db: {image: 'shop:$1', depends_on: [$2], stop_grace_period: 0s},
+            setup: {build: ., command: 'true', network_mode: host}}" > compose.override.yaml
+        vagga up -d db
+    }
+    up_with 1
+    vagga exec db touch /mark
+    up_with 1 setup
+    vagga exec db test -e /mark
+    vagga stop
+    up_with 1
+    vagga exec db test -e /mark
+    up_with 2
+    run -1 vagga exec db test -e /mark
+    vagga exec db touch /mark
+    vagga stop
+    up_with 3
+    run -1 vagga exec db test -e /mark
+}
+
 # bats test_tags=release,fixture:release-0_17_0
 @test "a profile that the previous release has started keeps its files through up, stop and start, and accepts exec and down" {
     [ -d "$VAGGA_FIXTURES/release-0.17.0" ] || skip "this clone lacks the release's commit"
@@ -357,7 +378,8 @@ YAML
     run -126 vagga up -d report
     contains "$output" '--profile tools'
     run -124 vagga run -d db nosuch
-    run -124 vagga exec -d db nosuch
+    run -127 vagga exec -d db nosuch
+    run -126 vagga exec db /data
     name=$(vagga run -d db sh -c 'echo working; exec sleep 900')
     eventually sh -c 'vagga logs "$0" | grep working' "$name"
     vagga stop -t 0 "$name"

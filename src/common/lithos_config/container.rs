@@ -297,9 +297,13 @@ keys! {
     pub struct FileVolumeConfig {
         /// The file's text, which can contain template variables and secrets.
         content: String,
-        /// Permissions. The file belongs to the user and group of the process.
+        /// Permissions.
         #[key(always_written())]
         mode: u32 as MODE = 0o444,
+        /// Owner, as a user ID inside the container. Defaults to the user of the process.
+        user: Option<u32> as ID,
+        /// Group ID inside the container. Defaults to the group of the process.
+        group: Option<u32> as ID,
         /// Lets the container change the file and its owner. The changes are discarded when the container exits.
         writable: bool,
     }

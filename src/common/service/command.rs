@@ -37,6 +37,9 @@ keys! {
         command: Option<Vec<String>>,
         /// Overrides the image's user. Write `USER` or `USER:GROUP`, with numeric IDs or names from the image.
         user: Option<String>,
+        /// Additional groups of the user, as numeric IDs or names from the image.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        group_add: Vec<String>,
         /// Does not mount the project at `/work`. Volumes can still mount project files.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         hide_project: bool,

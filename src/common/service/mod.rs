@@ -27,7 +27,7 @@ pub use self::lifecycle::{
     MAX_PERIOD, RestartRules, ServiceDependencies, ServiceRestartPolicy, StopSettings,
 };
 pub use self::network::ServiceNetworkConfig;
-pub use self::privileges::ServicePrivileges;
+pub use self::privileges::{FilePermissions, ServicePrivileges};
 pub use self::volume::{
     PersistentVolumeOptions, SnapshotVolumeOptions, TIME_ZONE_FILES, TmpfsVolumeOptions, VaggaVolumeConfig,
 };
@@ -144,6 +144,9 @@ keys! {
         /// The settings that only production applies. They are neither keys of `vagga.yaml` nor stored.
         #[serde(skip)]
         production: ProductionSettings as NO_KEY = ConfigKeyDefault::Null,
+        /// The `image` and the `platform` of a Compose service. A change recreates the service, unlike a rebuild.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        image_source: Vec<String> as NO_KEY = ConfigKeyDefault::Null,
         ..common: CommonCommandOptions,
     }
 }

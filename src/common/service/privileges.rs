@@ -1,10 +1,12 @@
 //! The restrictions that the kernel applies to the processes of a service.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 
 use sys::capability::CapabilitySet;
 
 use crate::config::keys::keys;
+use crate::config::schema::MODE;
 use crate::lithos_config::container::UMASK;
 use crate::lithos_config::rlimits::RlimitConfig;
 
@@ -28,6 +30,22 @@ keys! {
         /// Permission bits that the service's processes clear on new files, such as `0o027`.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         umask: Option<u32> as UMASK,
+        /// Modes and owners by path, for a `!Tmpfs`, one of its `files`, or a file of `!Text` in a writable root.
+        #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+        file_permissions: BTreeMap<PathBuf, FilePermissions>,
+    }
+}
+
+keys! {
+    /// The mode and the owner of a file or directory in a container.
+    #[derive(Copy)]
+    pub struct FilePermissions {
+        /// Permission bits.
+        mode: u32 as MODE = 0o444,
+        /// User ID of the owner.
+        uid: u32 = 0,
+        /// Group ID of the owner.
+        gid: u32 = 0,
     }
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::path::{Component, Path, PathBuf};
 
 use super::{ContainerUidAndGid, SandboxPolicyViolation, effective_ids, id_maps, to_host_id};
-use crate::config::container::StateDirVolumeConfig;
+use crate::config::container::{FileVolumeConfig, StateDirVolumeConfig, TmpfsVolumeConfig};
 use crate::config::{LithosContainerConfig, LithosVolumeConfig, SandboxConfig};
 
 /// Limits for the `subdirs` and `files` of `!Tmpfs` volumes. Planning copies every ancestor of each path on the host, so
@@ -200,9 +200,12 @@ fn check_owner(
                 state_dir_permissions(sandbox, container, v, effective_ids(sandbox, container)?).owner;
             (owner.uid, owner.gid)
         }
-        LithosVolumeConfig::Tmpfs(v) if v.user.or(v.group).is_some() => {
+        LithosVolumeConfig::Tmpfs(TmpfsVolumeConfig { user, group, .. })
+        | LithosVolumeConfig::File(FileVolumeConfig { user, group, .. })
+            if user.or(*group).is_some() =>
+        {
             let process = effective_ids(sandbox, container)?;
-            (v.user.unwrap_or(process.uid), v.group.unwrap_or(process.gid))
+            (user.unwrap_or(process.uid), group.unwrap_or(process.gid))
         }
         _ => return None,
     };

@@ -50,17 +50,13 @@ impl DesiredGroup<'_> {
     fn changes(&self, running: &ServiceGroupRecord) -> BTreeMap<String, bool> {
         let mut changes = BTreeMap::new();
         for (name, command) in select_services(&self.config.children, &self.args.only, &self.args.exclude) {
+            let versions = self.record.children.get(name).zip(running.children.get(name));
             // A volume's `name` selects its directory, but is not a setting of the service.
-            let has_new_volume = self
-                .record
-                .children
-                .get(name)
-                .zip(running.children.get(name))
-                .is_some_and(|(new, old)| {
-                    new.volumes
-                        .difference(&old.volumes)
-                        .any(|dir| !is_anonymous_name(dir))
-                });
+            let has_new_volume = versions.is_some_and(|(new, old)| {
+                new.volumes
+                    .difference(&old.volumes)
+                    .any(|dir| !is_anonymous_name(dir))
+            });
             let is_changed =
                 has_new_volume || !running.has_settings(&self.project.config, name, command.info());
             if is_changed
@@ -69,7 +65,11 @@ impl DesiredGroup<'_> {
                     .get(name)
                     .is_some_and(|old| old.container != command.info().container)
             {
-                changes.insert(name.into(), is_changed);
+                // Compose keeps a container if only its dependencies have changed.
+                let is_kept = self.project.is_compose_group(&self.record.command)
+                    && !has_new_volume
+                    && versions.is_some_and(|(new, old)| old.has_same_definition(new));
+                changes.insert(name.into(), is_changed && !is_kept);
             }
         }
         changes.extend(

@@ -103,7 +103,7 @@ impl VolumePlan {
             LithosVolumeConfig::File(v) => private(PrivateVolume::File {
                 content: FileContent(v.content.clone().into()),
                 mode: v.mode,
-                owner: host_owner(ids, ids.uid, ids.gid)?,
+                owner: host_owner(ids, v.user.unwrap_or(ids.uid), v.group.unwrap_or(ids.gid))?,
             }),
             LithosVolumeConfig::Tmpfs(v) => return self.add_tmpfs(ids, point, v),
         };

@@ -46,6 +46,7 @@ pub fn restrict(privileges: &ServicePrivileges) -> Result<(), VaggaError> {
         umask,
         // The processes that own the service's namespaces set these.
         sysctls: _,
+        file_permissions: _,
     } = privileges;
     let failed = |e: io::Error| fail(format!("cannot drop the service's privileges: {e}"));
     if let Some(names) = capabilities {

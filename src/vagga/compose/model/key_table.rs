@@ -23,7 +23,7 @@ const NO_PRIVILEGES: &str = "the service has at most the default capabilities, i
 const ONE_INSTANCE: &str = "at most one instance runs";
 const OWN_ADDRESS: &str = "the service gets one IPv4 address that vagga chooses, in a private network";
 const LOCAL_VOLUME: &str = "the volume is a new local directory, without the existing data";
-const OPEN_TMPFS: &str = "the mount belongs to root, has mode 1777, and allows writing and executing";
+const DECIMAL_MODE: &str = "a mode applies only if it has a leading zero, such as `0440`";
 const HOST_RESOLVER: &str = "a service on the host's network uses the host's name resolution";
 const NO_PROXY: &str = "no proxy reads the labels, so their logins and IP restrictions do not apply";
 
@@ -115,10 +115,9 @@ const CONTAINER: &[KeyRow] = &[
     ]])),
 
     // Privileges
-    honoured("cap_drop", STRINGS),
+    honoured("cap_drop group_add", STRINGS),
     stops("cap_add security_opt", STRINGS, NO_PRIVILEGES),
     stops("privileged", Boolean, NO_PRIVILEGES),
-    stops("group_add", STRINGS, "the service has only the groups of its user in the image"),
     stops("cgroup ipc pid userns_mode uts", Scalar, "the service has its own namespaces").unless(&["private", "shareable"]),
     stops("isolation runtime", Scalar, NO_EFFECT).unless(&["default", "runc"]),
     stops("use_api_socket", Boolean, "the service does not get Docker's socket"),
@@ -140,11 +139,11 @@ const CONTAINER: &[KeyRow] = &[
     // Files
     honoured("volumes", List(&Either(&Scalar, &MOUNT))),
     honoured("configs secrets", List(&Either(&Scalar, &Keys(&[&[
-        honoured("source target", Scalar),
-        stops("gid mode uid", Scalar, "a secret or config without a `file` belongs to root, and every user can read it").harmful(),
+        honoured("gid source target uid", Scalar),
+        stops("mode", Scalar, DECIMAL_MODE).harmful(),
     ]])))),
     row("read_only", Boolean, Differs, Honoured, "the root file system is writable"),
-    stops("tmpfs", STRING_OR_LIST, OPEN_TMPFS),
+    stops("tmpfs", STRING_OR_LIST, "the mount allows writing and executing, even with `ro` or `noexec`"),
     stops("volumes_from", STRINGS, "the service does not get the other service's volumes, so its files there are not kept").harmful(),
 ];
 
@@ -263,7 +262,7 @@ const MOUNT: Shape = Keys(&[&[
             .unless(&[]).harmful(),
         unobservable("labels", PAIRS),
     ]])),
-    honoured("tmpfs", Keys(&[&[honoured("size", Scalar), stops("mode", Scalar, OPEN_TMPFS).unless(&["01777", "0o1777"])]])),
+    honoured("tmpfs", Keys(&[&[honoured("size", Scalar), stops("mode", Scalar, DECIMAL_MODE)]])),
     row("image", Keys(&[&[options("subpath", Scalar)]]), ReaderStops, ReaderStops, "only the types `bind`, `volume` and `tmpfs` are available"),
 ]]);
 

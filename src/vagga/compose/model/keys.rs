@@ -42,8 +42,7 @@ impl Setting<'_> {
             "volumes.external" => ("external", subject),
             "volumes.driver_opts" => ("driver_opts", subject),
             "volumes.volume.subpath" => ("subpath", subject),
-            "secrets.gid" | "secrets.mode" | "secrets.uid" => ("secrets.mode", subject),
-            "configs.gid" | "configs.mode" | "configs.uid" => ("configs.mode", subject),
+            key @ ("secrets.mode" | "configs.mode") => (key, subject),
             key => (key, None),
         }
     }
@@ -156,21 +155,16 @@ impl<'a> SettingFinder<'a> {
                 (is_development || text == "never") && matches!(source, Ok(ImageSource::Registry(_)))
             }
             "logging" => !LOCAL_LOG_DRIVERS.contains(&value.get_text("driver").unwrap_or_default()),
-            "tmpfs" => text.split([':', ',']).skip(1).any(restricts_tmpfs),
+            "tmpfs" => text
+                .split([':', ','])
+                .any(|option| ["noexec", "ro"].contains(&option)),
             "driver_opts" => definition("volumes").and_then(mounts::project_device).is_none(),
-            // Compose too ignores the owner and mode of a secret or config that has a `file`.
+            "volumes.tmpfs.mode" | "secrets.mode" | "configs.mode" if text.starts_with('0') => false,
+            // Compose too ignores the mode of a secret or config that has a `file`.
             "secrets.mode" => definition("secrets").is_some_and(|secret| secret.get("file").is_none()),
             "configs.mode" => definition("configs").is_some_and(|config| config.get("file").is_none()),
             _ => true,
         }
-    }
-}
-
-fn restricts_tmpfs(option: &str) -> bool {
-    match option.split_once('=') {
-        Some(("uid" | "gid", id)) => id != "0",
-        Some(("mode", mode)) => mode.trim_start_matches('0') != "1777",
-        _ => ["noexec", "ro"].contains(&option),
     }
 }
 

@@ -18,6 +18,7 @@ mod known_keys;
 pub mod limits;
 pub mod mounts;
 mod network;
+mod permissions;
 pub mod ports;
 mod privileges;
 pub mod secrets;

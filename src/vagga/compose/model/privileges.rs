@@ -29,6 +29,7 @@ impl SpecReader<'_> {
                 .any(forbids_new_privileges),
             ulimits: self.ulimits(),
             umask: self.umask(),
+            file_permissions: self.file_permissions(),
         }
     }
 

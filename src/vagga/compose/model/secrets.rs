@@ -18,6 +18,8 @@ pub struct MountedFile {
     /// The path in the container.
     pub target: PathBuf,
     pub content: FileContent,
+    /// The item of the service's list, with its options.
+    pub(super) entry: ComposeYamlNode,
 }
 
 #[derive(Debug)]
@@ -43,7 +45,7 @@ impl MountedFile {
                         );
                         Err(warning(&reason).unsupported(kind, Some(name)))
                     }
-                    Ok(Some(content)) => Ok(MountedFile { target, content }),
+                    Ok(Some(content)) => Ok(MountedFile { target, content, entry: entry.clone() }),
                     Ok(None) => {
                         let reason = "has no `file` inside the project, so it was not imported; save its content to a \
                                       project file and name that file in `file`";

@@ -80,6 +80,8 @@ impl SpecReader<'_> {
             group_id: 0,
             supplementary_gids: Vec::new(),
             external_user_id: None,
+            // `ComposeDefinitions::into_config` sets this field, which `vagga import` cannot print.
+            image_source: Vec::new(),
             // Compose has no such keys.
             accepts_arguments: None,
             pid1mode: Default::default(),
@@ -133,6 +135,7 @@ impl SpecReader<'_> {
                 .item
                 .get_string("user")
                 .filter(|user| !["", ":"].contains(&user.as_str())),
+            group_add: string_list(self.item.get("group_add")),
             hide_project: true,
             map_user: true,
         })

@@ -6,6 +6,7 @@ mod migrate;
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use common::application::process::{process_name, process_names};
@@ -93,6 +94,8 @@ keys! {
         volume_names: BTreeMap<String, String>,
         /// Encrypted contents of mounted project files by path, from `vagga secret --on APP --file`.
         secret_files: BTreeMap<String, String>,
+        /// The `secret-files` that get mode 600 instead of 444. `secret --file` adds a path whose local file only you can read.
+        private_files: Vec<String>,
         /// The accepted differences from the project, as `deploy` prints them. An entry such as `cap_add:web=NET_ADMIN` or `untracked-files:notes` covers only what it names.
         ignore: Vec<String>,
     }
@@ -126,6 +129,17 @@ impl ApplicationDeployConfig {
             start_first: process_names(&self.start_first),
             ..self
         }
+    }
+
+    /// Stores `encrypted` files. The file records their modes, because a checkout in CI lacks the local files.
+    pub fn add_secret_files(&mut self, project: &VaggaProject, encrypted: BTreeMap<String, String>) {
+        for path in encrypted.keys() {
+            let local = fs::metadata(project.root.join(path));
+            if local.is_ok_and(|local| local.mode() & 0o077 == 0) && !self.private_files.contains(path) {
+                self.private_files.push(path.clone());
+            }
+        }
+        self.secret_files.extend(encrypted);
     }
 
     /// Adds `entries` to `ignore`. They replace an entry that has only their kind, because that one accepts nothing.

@@ -250,7 +250,7 @@ impl DeploymentInterview<'_> {
             FileSource::Other(choice) => return self.perform_choice(choice),
         };
         let encrypted = self.encrypt(&[(path.into(), content)].into())?;
-        self.edit(|config| config.secret_files.extend(encrypted))
+        self.edit(|config| config.add_secret_files(self.project, encrypted))
     }
 }
 

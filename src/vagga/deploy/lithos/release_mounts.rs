@@ -37,6 +37,7 @@ pub enum ReleaseMount {
     /// A file with the value of the secret variable `id`.
     SecretFile {
         id: String,
+        is_private: bool,
     },
     /// The production version of the project file `path`, which consists of the secret variables `ids`.
     EnvFile {
@@ -208,6 +209,8 @@ impl ReleaseMount {
             LithosVolumeConfig::File(FileVolumeConfig {
                 content,
                 mode,
+                user: None,
+                group: None,
                 writable,
             })
         };
@@ -219,8 +222,11 @@ impl ReleaseMount {
             }),
             ReleaseMount::ImageFiles => LithosVolumeConfig::Image(ImageVolumeConfig { path, writable: true }),
             ReleaseMount::Scratch => LithosVolumeConfig::Scratch(ScratchVolumeConfig { mode: 0o1777 }),
-            // Entry points read secrets both before and after they switch users.
-            ReleaseMount::SecretFile { id } => secret_file(std::slice::from_ref(id), 0o444, false),
+            // Entry points read secrets both before and after they switch users, but OpenSSH refuses a readable key.
+            ReleaseMount::SecretFile { id, is_private } => {
+                let mode = if *is_private { 0o600 } else { 0o444 };
+                secret_file(std::slice::from_ref(id), mode, false)
+            }
             // Entry points often run `chown -R` on the directory of the code.
             ReleaseMount::EnvFile { ids, .. } => secret_file(ids, 0o644, true),
             ReleaseMount::Volume(volume) => LithosVolumeConfig::Persistent(PersistentVolumeConfig {

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use common::lithos_config::container::{
-    HostsFileOptions, PersistentVolumeConfig, ResolvConfOptions, RestartBackoffConfig, StateDirVolumeConfig,
-    StopSignal, TmpfsVolumeConfig,
+    FileVolumeConfig, HostsFileOptions, PersistentVolumeConfig, ResolvConfOptions, RestartBackoffConfig,
+    StateDirVolumeConfig, StopSignal, TmpfsVolumeConfig,
 };
 use common::lithos_config::{
     ConfiguredProcessKind, DaemonOrCommandMode, LithosContainerConfig, LithosVolumeConfig, TcpPortConfig,
@@ -17,7 +17,7 @@ use common::service::{
     ServiceSpec, StopSettings,
 };
 use vagga_project::config::command::{DEFAULT_KILL_TIMEOUT_SECS, ServiceGroupConfig};
-use vagga_project::config::{VaggaContainerConfig, VaggaVolumeConfig};
+use vagga_project::config::{SetupStep, VaggaContainerConfig, VaggaVolumeConfig};
 use vagga_run::planning::service_mounts::DefaultMountConvention;
 
 use super::processes::LithosExportableCommand;
@@ -93,6 +93,8 @@ pub fn container_file(
                 ulimits,
                 umask,
                 no_new_privileges: _,
+                // `volumes` applies this field.
+                file_permissions: _,
             },
         max_restarts,
         tty,
@@ -127,6 +129,7 @@ pub fn container_file(
         unset_environ: _,
         // These fields concern only vagga's command line.
         accepts_arguments: _,
+        image_source: _,
         watch: _,
     } = info;
     let note = &mut |message: &str| notes.push(format!("{}: {message}", command.name));
@@ -358,9 +361,51 @@ fn volumes(
             all.insert(point.clone(), translate(point, volume));
         }
     }
-    all.into_iter()
-        .filter_map(|(point, volume)| Some((point, volume?)))
-        .collect()
+    let mut all = BTreeMap::from_iter(
+        all.into_iter()
+            .filter_map(|(point, volume)| Some((point, volume?))),
+    );
+    for (path, permissions) in &process.info.privileges.file_permissions {
+        let (mode, user, group) = (permissions.mode, Some(permissions.uid), Some(permissions.gid));
+        if let Some(LithosVolumeConfig::Tmpfs(tmpfs)) = all.get_mut(path) {
+            (tmpfs.mode, tmpfs.user, tmpfs.group) = (Some(mode), user, group);
+        } else if let Some(content) = take_file_content(input.container, &mut all, path) {
+            let file = FileVolumeConfig {
+                content,
+                mode,
+                user,
+                group,
+                writable: true,
+            };
+            all.insert(path.clone(), LithosVolumeConfig::File(file));
+        } else {
+            note(&format!(
+                "file-permissions of {} is ignored: the export does not create that file",
+                path.display()
+            ));
+        }
+    }
+    all
+}
+
+/// Returns the escaped text of the file at `path` in a tmpfs or in a `!Text` step. The file in a tmpfs becomes an empty
+/// mount point.
+fn take_file_content(
+    container: &VaggaContainerConfig,
+    volumes: &mut BTreeMap<PathBuf, LithosVolumeConfig>,
+    path: &Path,
+) -> Option<String> {
+    let in_tmpfs = volumes.iter_mut().find_map(|(point, volume)| match volume {
+        LithosVolumeConfig::Tmpfs(tmpfs) => tmpfs.files.get_mut(path.strip_prefix(point).ok()?),
+        _ => None,
+    });
+    let in_image = container.setup.iter().rev().find_map(|step| match step {
+        SetupStep::Text(files) => files.0.get(path),
+        _ => None,
+    });
+    in_tmpfs
+        .map(std::mem::take)
+        .or(in_image.map(|text| escape_variable_syntax(text)))
 }
 
 fn empty_tmpfs(size: u64, mode: u32) -> TmpfsVolumeConfig {

@@ -45,6 +45,7 @@ fn adapt_spec(project: &VaggaProject, process: &mut PlannedReleaseProcess) -> Ve
         stdin_open: _,
         // These fields concern only vagga's command line.
         accepts_arguments: _,
+        image_source: _,
         watch: _,
     } = &mut process.info;
     process.release.memory = process.release.memory.or(production.memory_bytes);

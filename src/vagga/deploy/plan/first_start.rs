@@ -183,7 +183,7 @@ fn password_fingerprint(
 ) -> Option<String> {
     let path = service.info.environ.get(variable);
     let encrypted = match path.and_then(|path| service.mounts.get(Path::new(path))) {
-        Some(ReleaseMount::SecretFile { id }) => release.secret_variables.get(id),
+        Some(ReleaseMount::SecretFile { id, .. }) => release.secret_variables.get(id),
         _ => release.secrets.get(variable),
     };
     match encrypted {

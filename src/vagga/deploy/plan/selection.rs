@@ -750,6 +750,7 @@ impl<'a> ReleasePlanner<'a, '_> {
             volume_names: _,
             writable: _,
             secret_files: _,
+            private_files: _,
             start_first: _,
             include: _,
         } = &file.config;

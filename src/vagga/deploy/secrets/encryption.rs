@@ -73,7 +73,7 @@ pub fn set_file(
         &file.config.secret_files,
     )?;
     let mut config = file.config.clone();
-    config.secret_files.extend(encrypted);
+    config.add_secret_files(project, encrypted);
     write(&file, &config, &path)
 }
 

@@ -95,8 +95,10 @@ impl ComposeDefinitions {
     pub fn into_config(self, project: &ComposeProject) -> (ProjectConfig, ComposeNotes) {
         let mut group = service_group(format!("Run the services of {}", project.files.join(" and ")));
         let mut profiles = BTreeSet::new();
-        for (name, spec) in self.services {
-            profiles.extend(project.services[&name].inactive_profiles());
+        for (name, mut spec) in self.services {
+            let service = &project.services[&name];
+            profiles.extend(service.inactive_profiles());
+            spec.image_source = service.image.iter().chain(&service.platform).cloned().collect();
             group.children.insert(name, ServiceCommandConfig::Command(spec));
         }
         let aliases = profiles
@@ -294,6 +296,14 @@ mod tests {
             ComposeProject::load(&ConfinedRootDir::open(&dir).unwrap(), &[], Default::default()).unwrap();
         let (mut config, _) = ComposeDefinitions::new(&project).unwrap().into_config(&project);
         config.compose = Some(Default::default());
+        // The hash of the settings has a separate part for this field.
+        if let Some(ProjectCommandConfig::Supervise(group)) = config.commands.get_mut(UP_COMMAND) {
+            for service in group.children.values_mut() {
+                if let ServiceCommandConfig::Command(spec) = service {
+                    spec.image_source.clear();
+                }
+            }
+        }
         let stored = std::fs::read_to_string(dir.join("0.17.0.json")).unwrap();
         assert_eq!(serde_json::to_string(&config).unwrap(), stored.trim_end());
         let restored: ProjectConfig = serde_json::from_str(&stored).unwrap();

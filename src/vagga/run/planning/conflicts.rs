@@ -103,7 +103,7 @@ impl ClaimedPortAndVolumes {
         })
     }
 
-    fn has_same_definition(&self, other: &ClaimedPortAndVolumes) -> bool {
+    pub fn has_same_definition(&self, other: &ClaimedPortAndVolumes) -> bool {
         self.definition.matches(&other.definition)
     }
 }

@@ -53,7 +53,7 @@ pub fn resolve_startup(
     startup: &ImageStartupConfig,
     maps: &ContainerIdMaps,
     arguments: &[String],
-    find_user: impl FnOnce(&str) -> Result<ImageUserAccount, String>,
+    find_user: impl Fn(&str) -> Result<ImageUserAccount, String>,
 ) -> Result<ServiceSpec, VaggaError> {
     let CommandScriptOrArgv::Image(overrides) = &info.run else {
         return Ok(info.clone());
@@ -79,11 +79,19 @@ pub fn resolve_startup(
         });
     let has_explicit_ids = (info.user_id, info.group_id, info.external_user_id) != (0, 0, None);
     let user = overrides.user.as_ref().unwrap_or(&startup.user);
-    if !has_explicit_ids && !user.is_empty() {
-        let account = find_user(user).map_err(|reason| {
+    let find_account = |user: &str| {
+        find_user(user).map_err(|reason| {
             VaggaError::new(format!("container {:?}: {reason}", info.container)).with_exit(exit::SETUP)
-        })?;
-        set_user(&mut resolved, account, maps);
+        })
+    };
+    if !has_explicit_ids && !user.is_empty() {
+        set_user(&mut resolved, find_account(user)?, maps);
+    }
+    for group in &overrides.group_add {
+        let gid = find_account(&format!("0:{group}"))?.gid;
+        if !resolved.supplementary_gids.contains(&gid) {
+            resolved.supplementary_gids.push(gid);
+        }
     }
     Ok(resolved)
 }

@@ -2,11 +2,16 @@
 //!
 //! The input is the settings as JSON, under their keys in `vagga.yaml`. A stopped service keeps its files if that form
 //! changes; see `setup::service_root`.
+//!
+//! The settings that an earlier release has dropped or ignored have a second hash, after a `+`. A stored value without
+//! that part matches any, so that an upgrade does not recreate an unchanged service.
+
+use std::mem::take;
 
 use common::image::digest::blake2b;
 use serde_derive::{Deserialize, Serialize};
 use vagga_base::fetch::digest::hex;
-use vagga_project::config::{ProjectConfig, ServiceSpec, VaggaContainerConfig};
+use vagga_project::config::{CommandScriptOrArgv, ProjectConfig, ServiceSpec, VaggaContainerConfig};
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
@@ -22,7 +27,7 @@ impl SettingsHash {
             ..info.clone()
         };
         let container = config.containers.get(&info.container);
-        SettingsHash::new(&info, container)
+        SettingsHash::new(info, container)
     }
 
     /// Hashes the settings whose change recreates a service. The supervisor compares the images separately.
@@ -36,20 +41,34 @@ impl SettingsHash {
             ..info.clone()
         };
         info.dependencies.restart_with.clear();
-        SettingsHash::new(&info, container.as_ref())
+        SettingsHash::new(info, container.as_ref())
     }
 
-    fn new(info: &ServiceSpec, container: Option<&VaggaContainerConfig>) -> SettingsHash {
-        // Configuration is read from text, so it has no path that JSON cannot represent.
-        let settings = serde_json::to_vec(&(info, container)).unwrap_or_default();
+    fn new(mut info: ServiceSpec, container: Option<&VaggaContainerConfig>) -> SettingsHash {
+        let groups = match &mut info.run {
+            CommandScriptOrArgv::Image(options) => take(&mut options.group_add),
+            _ => Vec::new(),
+        };
+        let later_settings = (
+            take(&mut info.image_source),
+            groups,
+            take(&mut info.privileges.file_permissions),
+        );
         SettingsHash {
-            text: hex(&blake2b(&settings)[..16]),
+            text: format!("{}+{}", digest(&(info, container)), digest(&later_settings)),
         }
     }
 
-    pub fn matches(&self, other: &SettingsHash) -> bool {
-        !self.text.is_empty() && self.text == other.text
+    /// Returns whether this stored hash stands for the settings of `current`.
+    pub fn matches(&self, current: &SettingsHash) -> bool {
+        let first_part = current.text.split('+').next().unwrap_or_default();
+        !self.text.is_empty() && (self.text == current.text || self.text == first_part)
     }
+}
+
+fn digest(settings: &impl serde::Serialize) -> String {
+    // Configuration is read from text, so it has no path that JSON cannot represent.
+    hex(&blake2b(&serde_json::to_vec(settings).unwrap_or_default())[..16])
 }
 
 #[cfg(test)]
@@ -58,8 +77,9 @@ mod tests {
 
     use super::*;
 
-    fn hash(value: &str) -> SettingsHash {
+    fn hash(value: &str, image: &str) -> SettingsHash {
         let info = ServiceSpec {
+            image_source: vec![image.into()],
             environ: [("A".into(), value.into())].into(),
             ..command()
         };
@@ -71,7 +91,9 @@ mod tests {
     #[test]
     fn stored_hashes_match_only_the_same_settings() {
         let stored: SettingsHash = serde_json::from_value("a9c6041b30bd857525d8bf54d8a52a9e".into()).unwrap();
-        assert!(stored.matches(&hash("b")));
-        assert!(!stored.matches(&hash("")));
+        assert!(stored.matches(&hash("b", "db:1")));
+        assert!(!stored.matches(&hash("", "db:1")));
+        assert!(hash("b", "db:1").matches(&hash("b", "db:1")));
+        assert!(!hash("b", "db:1").matches(&hash("b", "db:2")));
     }
 }

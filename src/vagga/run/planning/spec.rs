@@ -182,6 +182,7 @@ impl InvocationWideSettings<'_> {
             restart: _,
             max_restarts: _,
             stop: _,
+            image_source: _,
             tty: _,
             stdin_open: _,
             // The command line applies these fields.

@@ -96,6 +96,7 @@ fn try_run(
         root.remove_mount_points(&process.plan);
     }
     build_root(process, terminal)?;
+    private_files::set_permissions(process)?;
     if expects_to_be_pid1(process) {
         private_files::give_to_user(process)?;
     }

@@ -1,10 +1,9 @@
-//! Lets a service's user read the private files that are mounted for it, such as a secret with mode 600.
-//!
-//! Under Docker, the developer and the service's user usually both have the ID 1000. Here, the developer's files
-//! belong to root, so the user gets a copy in memory at each start.
+//! Sets the owners and modes of a service's private files, such as its secrets.
 
+use std::fs::{self, Permissions};
 use std::io;
 use std::os::fd::AsFd;
+use std::os::unix::{self, fs::PermissionsExt};
 use std::path::Path;
 
 use common::container::MountOperation;
@@ -16,7 +15,35 @@ use vagga_base::failure::{IoErrorContextExt, VaggaError, exit};
 
 use crate::planning::spec::VaggaProcessSpec;
 
-/// Must be called in the container's root, before its mounts are locked.
+/// Applies `file-permissions`. Must be called in the container's root.
+pub fn set_permissions(process: &VaggaProcessSpec) -> Result<(), VaggaError> {
+    let ids = &process.ids;
+    for (path, file) in &ids.limits.file_permissions {
+        // In its nested user namespace, the service's user owns the files of other IDs.
+        let uid = ids.external.filter(|_| file.uid == ids.uid).unwrap_or(file.uid);
+        let gid = if ids.swaps_with_root && file.gid == ids.gid {
+            0
+        } else {
+            file.gid
+        };
+        let set = || {
+            if !process.maps.is_single_id() {
+                unix::fs::chown(path, Some(uid), Some(gid))?;
+            }
+            fs::set_permissions(path, Permissions::from_mode(file.mode))
+        };
+        set()
+            .with_path("set the owner and mode of", path)
+            .map_err(|e| e.with_exit(exit::SETUP))?;
+    }
+    Ok(())
+}
+
+/// Lets a service's user read the private files that are mounted for it, such as a secret with mode 600. Must be called
+/// in the container's root, before its mounts are locked.
+///
+/// Under Docker, the developer and the service's user usually both have the ID 1000. Here, the developer's files
+/// belong to root, so the user gets a copy in memory at each start.
 pub fn give_to_user(process: &VaggaProcessSpec) -> Result<(), VaggaError> {
     let ids = &process.ids;
     if ids.external.unwrap_or(ids.uid) == 0 {

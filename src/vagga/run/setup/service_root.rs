@@ -114,15 +114,20 @@ pub(crate) fn replaced_settings(
     info: &ServiceSpec,
 ) -> io::Result<Option<ServiceSpec>> {
     let identity = record.identity()?;
-    let has_recorded_hash = |settings: &ServiceSpec| {
-        identity.split_whitespace().last() == Some(&settings_hash(project, settings).text)
-    };
+    let text = identity.split_whitespace().last().unwrap_or_default().into();
+    let stored = SettingsHash { text };
+    let has_recorded_hash = |settings: &ServiceSpec| stored.matches(&settings_hash(project, settings));
     let Some(mut recorded) = record.settings().filter(|_| !has_recorded_hash(info)) else {
         return Ok(None);
     };
     // The other services determine the name of the container.
     recorded.container.clone_from(&info.container);
-    Ok(Some(recorded).filter(has_recorded_hash))
+    // Compose keeps a container if only its dependencies have changed.
+    let with_old_dependencies = ServiceSpec {
+        dependencies: recorded.dependencies.clone(),
+        ..info.clone()
+    };
+    Ok((has_recorded_hash(&recorded) && !has_recorded_hash(&with_old_dependencies)).then_some(recorded))
 }
 
 fn settings_hash(project: &VaggaProject, info: &ServiceSpec) -> SettingsHash {

@@ -26,7 +26,10 @@ pub fn add(process: &mut PlannedReleaseProcess, context: &DeploymentContext) {
             let id = secret_file_id::for_file(path);
             let variables = &mut process.release.secret_variables;
             variables.insert(id.clone(), encrypted.clone());
-            process.mounts.insert(target, ReleaseMount::SecretFile { id });
+            let is_private = config.private_files.contains(path);
+            process
+                .mounts
+                .insert(target, ReleaseMount::SecretFile { id, is_private });
         }
     }
     for (path, text) in &config.env_file_texts {
