@@ -113,7 +113,7 @@ pub struct ServiceTraits {
     /// The written files that a node sets aside when it replaces an instance.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub file_protection: Option<FileProtection>,
-    /// Describes the readiness check for the plan. It is never empty, because Lua would drop an empty struct.
+    /// Describes the readiness check for the plan.
     pub check: String,
 }
 

@@ -1,7 +1,4 @@
 //! The sandbox key `sites`, with the proxy settings of an application's domains.
-//!
-//! The settings also pass through the Lua scheduler, which encodes an empty table as an array. Empty values are
-//! therefore omitted.
 
 use std::collections::BTreeMap;
 

@@ -13,12 +13,10 @@ use super::process::VariableSets;
 use super::rollout::CrashWatch;
 use super::rollout::stored::{StoredRollout, StoredState};
 
-#[derive(Debug, Default, Serialize)]
+#[derive(Debug, Default)]
 pub struct StepOutput {
-    #[serde(flatten)]
     pub schedule: ApplicationSchedule,
     pub status: Option<ApplicationStatus>,
-    #[serde(flatten)]
     pub effects: StepEffects,
     /// Whether the previous schedule stays valid, apart from its `state`.
     pub keeps_previous: bool,
@@ -47,9 +45,7 @@ pub struct ApplicationSchedule {
 pub struct SharedRoleVariables {
     pub template: String,
     pub hosts: BTreeMap<String, Ipv4Addr>,
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub aliases: BTreeMap<String, String>,
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub hidden_from: BTreeMap<String, BTreeSet<u8>>,
     pub variable_sets: VariableSets,
 }
@@ -59,13 +55,10 @@ pub struct SharedRoleVariables {
 pub struct NodeRole {
     pub version: Option<String>,
     /// The installation of the node for which the entries are meant.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub machine_id: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub data: Option<DataAssignment>,
     pub waits_at_boot: bool,
     /// The image of each stopped service. Its entry stays in the processes file, so that lithos keeps its files.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub stopped_images: BTreeMap<String, String>,
     /// The images that the node must retain.
     pub images: BTreeSet<String>,
@@ -80,7 +73,7 @@ pub struct PlacedService {
     pub image: Option<String>,
 }
 
-#[derive(Debug, Clone, Default, Serialize)]
+#[derive(Debug, Clone, Default)]
 pub struct StepEffects {
     /// Messages for the event history.
     pub changes: Vec<String>,
@@ -89,7 +82,7 @@ pub struct StepEffects {
     pub next_run_at: Option<UnixTime>,
 }
 
-#[derive(Debug, Clone, PartialEq, Serialize)]
+#[derive(Debug, Clone, PartialEq)]
 pub struct StepProblem {
     pub severity: ApplicationProblemSeverity,
     /// `None` if the problem concerns the whole application.

@@ -37,8 +37,7 @@ pub struct PlacementRequest {
 }
 
 /// Numbers of instances by node.
-#[derive(Debug, Clone, Default, Deserialize)]
-#[serde(default)]
+#[derive(Debug, Clone, Default)]
 pub struct ServicePlacement {
     /// Includes the instances that stay on an unreachable node.
     pub placed: BTreeMap<String, u32>,
@@ -46,7 +45,6 @@ pub struct ServicePlacement {
     pub serving: BTreeMap<String, u32>,
 }
 
-/// An `Option` cannot replace this type, because Lua drops a null value together with its key.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum VacatedNode {

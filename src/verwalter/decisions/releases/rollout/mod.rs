@@ -161,9 +161,7 @@ pub struct Rollout {
     /// The services that those rollouts changed. They restart even if `to` has their running definition.
     pub superseded_services: BTreeSet<String>,
     /// The changed services that keep their running definition until their dependencies are ready.
-    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub waiting_services: BTreeSet<String>,
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub dependencies_ready_since: BTreeMap<String, UnixTime>,
     #[serde(rename = "waits")]
     pub wait_reason: Option<String>,

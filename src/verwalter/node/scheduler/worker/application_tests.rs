@@ -18,7 +18,7 @@ use super::{LoadedScheduler, SchedulerResourceLimits};
 
 const HOSTS: [&str; 3] = ["a", "b", "c"];
 /// Stands for a missing main.lua.
-pub(super) const BUILT_IN: &str = "";
+const BUILT_IN: &str = "";
 /// Adds the operator's own role `mail`, whose versions are in the input field `mail_versions`.
 const CUSTOM: &str = "return { scheduler = function(state)
     local plan = require('toolbox/cluster').plan(state)
@@ -40,7 +40,7 @@ struct Cluster {
     schedule: Value,
 }
 
-pub(super) fn load(main: &str) -> LoadedScheduler {
+fn load(main: &str) -> LoadedScheduler {
     if main == BUILT_IN {
         return LoadedScheduler::Builtin(Default::default());
     }
@@ -51,7 +51,7 @@ pub(super) fn load(main: &str) -> LoadedScheduler {
     LoadedScheduler::load(SchedulerSourceFiles::from_texts(&[("main", main)]), limits).unwrap()
 }
 
-pub(super) fn fields(value: &Value) -> impl Iterator<Item = (&String, &Value)> {
+fn fields(value: &Value) -> impl Iterator<Item = (&String, &Value)> {
     value.as_object().into_iter().flatten()
 }
 
@@ -73,7 +73,7 @@ fn assert_contains(text: &Value, part: &str) {
     assert!(text.to_string().contains(part), "expected {part:?} in {text}");
 }
 
-pub(super) fn shop(image: &str, changes: Value) -> Value {
+fn shop(image: &str, changes: Value) -> Value {
     let mut processes = json!({
         "db": {"image": "shop.db", "instances": 1, "has_volume": true},
         "migrate": {"kind": "job", "image": image, "instances": 1, "after": ["db"]},
@@ -618,6 +618,18 @@ fn a_schedule_has_the_changes_of_the_preceding_schedules() {
         cluster.schedule["application_state"]["recent_changes"],
         json!(all[all.len() - 20..])
     );
+}
+
+#[test]
+fn a_lua_scheduler_gets_the_same_placement_as_the_built_in_one() {
+    let [built_in, lua] = [BUILT_IN, "return require 'toolbox/applications'"].map(|main| {
+        let mut cluster = Cluster::running(main, json!({"web": {"instances": 4}}));
+        cluster.act(json!({"action": "drain", "host": "c"}));
+        cluster.disconnect("b");
+        cluster.run(5);
+        ["nodes", "roles", "drained", "problems"].map(|key| cluster.schedule[key].take())
+    });
+    assert_eq!(built_in, lua);
 }
 
 #[test]

@@ -33,28 +33,6 @@ const TOOLBOX_MODULES: &[(&str, &str)] = &[
     ("toolbox/upgrade", include_str!("toolbox/upgrade.lua")),
     ("toolbox/version", include_str!("toolbox/version.lua")),
     ("toolbox/watch", include_str!("toolbox/watch.lua")),
-    #[cfg(test)]
-    ("previous/applications", include_str!("previous/applications.lua")),
-    #[cfg(test)]
-    (
-        "previous/applications/input",
-        include_str!("previous/applications/input.lua"),
-    ),
-    #[cfg(test)]
-    (
-        "previous/applications/members",
-        include_str!("previous/applications/members.lua"),
-    ),
-    #[cfg(test)]
-    ("previous/cluster", include_str!("previous/cluster.lua")),
-    #[cfg(test)]
-    ("previous/moves", include_str!("previous/moves.lua")),
-    #[cfg(test)]
-    ("previous/once", include_str!("previous/once.lua")),
-    #[cfg(test)]
-    ("previous/place", include_str!("previous/place.lua")),
-    #[cfg(test)]
-    ("previous/room", include_str!("previous/room.lua")),
     // Aliases under which older schedulers import parts of the built-in Lua module `toolbox/version`.
     ("toolbox/version_util", "return require 'toolbox/version'"),
     (

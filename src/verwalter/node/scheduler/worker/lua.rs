@@ -260,19 +260,6 @@ fn create_host_table(
     host.set("object", metatables.object.clone())?;
     add_json_functions(lua, metatables, &host)?;
     lua_placer::add_functions(lua, &host, metatables.clone(), log.clone())?;
-    #[cfg(test)]
-    {
-        let metatables = metatables.clone();
-        let step_application = lua.create_function(move |lua, (input, place): (LuaValue, Function)| {
-            let call = super::lua_applications::ApplicationStepCall {
-                lua,
-                metatables: &metatables,
-                place,
-            };
-            Ok(to_lua_result(call.run(&input)))
-        })?;
-        host.set("step_application", step_application)?;
-    }
     Ok(host)
 }
 

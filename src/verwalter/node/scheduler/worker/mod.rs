@@ -11,12 +11,8 @@
 mod application_tests;
 mod builtin;
 mod code;
-#[cfg(test)]
-mod comparison_tests;
 mod confinement;
 mod lua;
-#[cfg(test)]
-mod lua_applications;
 mod lua_json;
 mod lua_placer;
 mod outcome;
