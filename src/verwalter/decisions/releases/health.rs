@@ -7,8 +7,7 @@ use serde_derive::{Deserialize, Serialize};
 
 use verwalter_model::application::input::ServiceInstanceCounts;
 
-use super::ReleaseMachine;
-use super::input::ObservedNode;
+use super::input::{ObservedNode, StepInput};
 
 /// The failures of an application on one node.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -43,18 +42,17 @@ pub struct NodeReadiness {
     pub is_degraded: bool,
 }
 
-impl ReleaseMachine<'_> {
+impl StepInput {
     /// Sums the instances of a service on the reachable nodes.
     pub(super) fn cluster_counts(&self, service: &str) -> ServiceInstanceCounts {
         let mut sum = ServiceInstanceCounts::default();
         for (host, _) in self
-            .input
             .previous
             .roles
             .iter()
             .filter(|(_, role)| role.entries.contains_key(service))
         {
-            let counts = self.input.instance_counts(host, service).unwrap_or_default();
+            let counts = self.instance_counts(host, service).unwrap_or_default();
             sum.ready += counts.ready;
             sum.starting += counts.starting;
             sum.stopping += counts.stopping;
@@ -69,7 +67,6 @@ impl ReleaseMachine<'_> {
     pub(super) fn readiness(&self, host: &str, is_selected: impl Fn(&str) -> bool) -> NodeReadiness {
         let mut sum = NodeReadiness::default();
         for (name, entry) in self
-            .input
             .previous
             .roles
             .get(host)
@@ -77,7 +74,7 @@ impl ReleaseMachine<'_> {
             .flat_map(|role| &role.entries)
         {
             if entry.kind == ConfiguredProcessKind::Daemon && is_selected(name) {
-                let counts = self.input.instance_counts(host, name).unwrap_or_default();
+                let counts = self.instance_counts(host, name).unwrap_or_default();
                 sum.ready += counts.ready;
                 sum.total += entry
                     .instances
@@ -90,23 +87,22 @@ impl ReleaseMachine<'_> {
     }
 
     pub(super) fn is_failing_on(&self, host: &str, service: &str) -> bool {
-        let counts = self.input.instance_counts(host, service);
+        let counts = self.instance_counts(host, service);
         counts.is_some_and(|counts| counts.failing > 0)
     }
 
     pub(super) fn has_unreachable_instances(&self, service: &str) -> bool {
-        let mut roles = self.input.previous.roles.iter();
-        roles.any(|(host, role)| role.entries.contains_key(service) && self.input.node_if_up(host).is_none())
+        let mut roles = self.previous.roles.iter();
+        roles.any(|(host, role)| role.entries.contains_key(service) && self.node_if_up(host).is_none())
     }
 
     /// A report that a new leader has not fetched yet is not an outage.
     pub(super) fn is_down(&self, service: &str) -> bool {
         let mut unreported = self
-            .input
             .nodes
             .iter()
             .filter(|(_, node)| node.is_up && !node.has_reported);
         self.cluster_counts(service).ready == 0
-            && !unreported.any(|(host, _)| self.input.previous_entry(host, service).is_some())
+            && !unreported.any(|(host, _)| self.previous_entry(host, service).is_some())
     }
 }

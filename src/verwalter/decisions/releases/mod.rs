@@ -5,7 +5,9 @@
 //! chooses the nodes through [`ServicePlacer`]. `ARCHITECTURE.md` has the phase diagram.
 //!
 //! The state has four owners, whose fields are private to their directories: `rollout`, `jobs`, `data` and `network`.
-//! An owner can query the others, but its steps return what they must change. Only this file calls those steps.
+//! Each owner has a step, which can change only that owner's records, and returns what the others must change.
+//! [`ReleaseMachine`] runs the steps in order. A question changes no state: it is a method of the input, of one owner's
+//! records, or of [`ApplicationView`] if it concerns several of them.
 
 mod data;
 mod health;
@@ -22,6 +24,7 @@ mod status;
 #[cfg(test)]
 mod tests;
 
+use std::cell::Cell;
 use std::time::Duration;
 
 use serde_derive::{Deserialize, Serialize};
@@ -29,29 +32,49 @@ use sys::time::UnixTime;
 use verwalter_model::application::input::ApplicationSettings;
 use verwalter_model::application::variables::APPLICATION_TEMPLATE;
 
-use self::data::{DataChange, DataRecords};
+use self::data::{DataChange, DataRecords, DataStep};
 use self::input::StepInput;
-use self::jobs::{JobChange, JobRecords};
-use self::network::NetworkRecords;
+use self::jobs::{JobChange, JobRecords, JobStep};
 pub use self::network::placement;
+use self::network::{NetworkRecords, NetworkStep};
 use self::output::{ApplicationSchedule, SharedRoleVariables, StepEffects, StepOutput};
 use self::placement::ServicePlacer;
 use self::removal::Presence;
-use self::rollout::{ReleaseState, RolloutChange, RolloutRecords, stored};
+use self::rollout::{ReleaseState, RolloutChange, RolloutRecords, RolloutStep, stored};
 
-/// One application during one step.
+/// Connects the steps of one application.
 struct ReleaseMachine<'a> {
     input: &'a StepInput,
     settings: &'a ApplicationSettings,
-    now: UnixTime,
+    clock: StepClock,
     state: ReleaseState,
-    rollout: RolloutRecords,
-    jobs: JobRecords,
-    data: DataRecords,
-    network: NetworkRecords,
-    /// The reason for a delay that this step has found. It completes "The release is waiting for".
-    waiting_for: Option<String>,
+    records: ApplicationRecords,
     effects: StepEffects,
+}
+
+/// Read access to the input and to the records of all owners.
+struct ApplicationView<'a: 'r, 'r> {
+    input: &'a StepInput,
+    settings: &'a ApplicationSettings,
+    state: &'r ReleaseState,
+    rollout: &'r RolloutRecords,
+    jobs: &'r JobRecords,
+    data: &'r DataRecords,
+    network: &'r NetworkRecords,
+}
+
+/// The time of a step. The clock notes when the first of its answers expires, because another step is due then.
+struct StepClock {
+    now: UnixTime,
+    next_run_at: Cell<Option<UnixTime>>,
+}
+
+/// The state of a task for which a release waits.
+#[derive(PartialEq)]
+#[must_use]
+enum Progress {
+    Waiting,
+    Done,
 }
 
 /// The serialized names must not change, because the leader can have the previous version during an upgrade.
@@ -87,66 +110,80 @@ pub fn step(input: &StepInput, placer: ServicePlacer<'_>) -> Result<StepOutput, 
     let mut machine = ReleaseMachine {
         input,
         settings,
-        now: input.now,
+        clock: StepClock {
+            now: input.now,
+            next_run_at: Cell::new(None),
+        },
         state,
-        rollout: records.rollout,
-        jobs: records.jobs,
-        data: records.data,
-        network: records.network,
-        waiting_for: None,
+        records,
         effects: StepEffects::default(),
     };
     machine.advance(placer);
-    machine.into_output(records.presence)
+    machine.into_output()
 }
 
 impl ReleaseMachine<'_> {
     fn advance(&mut self, placer: ServicePlacer<'_>) {
-        self.observe_network();
-        self.observe_instances();
-        self.observe_jobs();
-        self.run(Self::handle_requests);
-        self.run(Self::observe_data);
-        self.run(Self::step_data);
-        if let Some(preparation) = self.check_preparation() {
-            // The baseline and the snapshot are taken at the same time.
-            if !(self.awaits_existing_volumes() || self.awaits_root_baseline() | self.awaits_snapshot()) {
-                self.run(|machine| machine.prepare(preparation));
-            }
-        }
-        self.keep_recovered_data_stores();
-        let changes = self.step_network(placer);
-        self.apply(changes);
-        self.run(Self::step_rollout);
-        self.run(Self::step_jobs);
+        self.network().observe();
+        self.rollout().observe();
+        self.jobs().observe();
+        self.run(|machine| machine.rollout().handle_requests());
+        self.run(|machine| machine.data().observe());
+        self.run(|machine| machine.data().step());
+        self.prepare_candidate();
+        self.rollout().keep_recovered_data_stores();
+        self.run(|machine| machine.network().step(placer));
+        self.run(|machine| machine.rollout().step());
+        self.run(|machine| machine.jobs().step());
     }
 
+    fn prepare_candidate(&mut self) {
+        let Some(preparation) = self.rollout().resume_preparation() else {
+            return;
+        };
+        if self.data().inspect_existing_volumes() == Progress::Waiting {
+            return;
+        }
+        // The baseline and the snapshot are taken at the same time.
+        let baseline = self.rollout().record_root_baseline();
+        let snapshot = self.data().take_snapshot();
+        if baseline == Progress::Done && snapshot == Progress::Done {
+            self.run(|machine| machine.rollout().prepare(preparation));
+        }
+    }
+
+    /// Runs one owner's step, and passes its changes to the other owners.
     fn run(&mut self, step: impl FnOnce(&mut Self) -> Changes) {
         let changes = step(self);
-        self.apply(changes);
-    }
-
-    fn apply(&mut self, changes: Changes) {
         for change in changes.rollout {
-            self.change_rollout(change);
+            self.rollout().change(change);
         }
         for change in changes.data {
-            self.change_data(change);
+            self.data().change(change);
         }
         for change in changes.jobs {
-            self.change_jobs(change);
+            self.jobs().change(change);
         }
     }
 
-    fn into_output(mut self, presence: Presence) -> Result<StepOutput, String> {
-        let roles = self.build_roles()?;
-        let network = self.build_network(&roles)?;
-        self.finish_rollout_step(&roles);
-        self.finish_job_step();
-        self.finish_data_step();
-        self.report_finished_services();
-        let status = self.status();
+    fn into_output(mut self) -> Result<StepOutput, String> {
+        let roles = self.network().build_roles()?;
+        let network = self.network().build_network(&roles)?;
+        self.rollout().finish(&roles);
+        self.jobs().finish();
+        self.data().finish();
 
+        let view = ApplicationView {
+            input: self.input,
+            settings: self.settings,
+            state: &self.state,
+            rollout: &self.records.rollout,
+            jobs: &self.records.jobs,
+            data: &self.records.data,
+            network: &self.records.network,
+        };
+        view.report_finished_services(&mut self.effects);
+        let status = view.status(&self.effects);
         let hosts = network
             .services
             .iter()
@@ -154,23 +191,17 @@ impl ReleaseMachine<'_> {
         let variables = SharedRoleVariables {
             template: APPLICATION_TEMPLATE.into(),
             hosts: hosts.collect(),
-            aliases: self.service_aliases(),
-            hidden_from: self.hidden_services(&network),
-            variable_sets: self.rollout.take_variable_sets(&roles),
-        };
-        let records = ApplicationRecords {
-            rollout: self.rollout,
-            jobs: self.jobs,
-            data: self.data,
-            network: self.network,
-            presence,
+            aliases: view.service_aliases(),
+            hidden_from: self.records.network.hidden_services(&network),
+            variable_sets: self.records.rollout.take_variable_sets(&roles),
         };
         let schedule = ApplicationSchedule {
             variables: Some(variables),
             roles,
             network: Some(network),
-            ..stored::save(self.state, records)
+            ..stored::save(self.state, self.records)
         };
+        self.effects.next_run_at = self.clock.next_run_at.get();
         Ok(StepOutput {
             schedule,
             status: Some(status),
@@ -179,13 +210,80 @@ impl ReleaseMachine<'_> {
         })
     }
 
-    /// Returns whether `period` has passed since `start`. If not, requests a step at its end.
-    fn has_elapsed(&mut self, start: UnixTime, period: Duration) -> bool {
+    fn rollout(&mut self) -> RolloutStep<'_> {
+        RolloutStep {
+            input: self.input,
+            settings: self.settings,
+            now: self.input.now,
+            clock: &self.clock,
+            state: &mut self.state,
+            rollout: &mut self.records.rollout,
+            jobs: &self.records.jobs,
+            data: &self.records.data,
+            network: &self.records.network,
+            effects: &mut self.effects,
+        }
+    }
+
+    fn jobs(&mut self) -> JobStep<'_> {
+        JobStep {
+            input: self.input,
+            settings: self.settings,
+            now: self.input.now,
+            clock: &self.clock,
+            state: &self.state,
+            rollout: &self.records.rollout,
+            jobs: &mut self.records.jobs,
+            data: &self.records.data,
+            network: &self.records.network,
+            effects: &mut self.effects,
+        }
+    }
+
+    fn data(&mut self) -> DataStep<'_> {
+        DataStep {
+            input: self.input,
+            settings: self.settings,
+            now: self.input.now,
+            clock: &self.clock,
+            state: &self.state,
+            rollout: &self.records.rollout,
+            jobs: &self.records.jobs,
+            data: &mut self.records.data,
+            network: &self.records.network,
+            effects: &mut self.effects,
+        }
+    }
+
+    fn network(&mut self) -> NetworkStep<'_> {
+        NetworkStep {
+            input: self.input,
+            settings: self.settings,
+            now: self.input.now,
+            clock: &self.clock,
+            state: &self.state,
+            rollout: &self.records.rollout,
+            jobs: &self.records.jobs,
+            data: &self.records.data,
+            network: &mut self.records.network,
+            effects: &mut self.effects,
+        }
+    }
+}
+
+impl StepClock {
+    /// Returns whether `period` has passed since `start`.
+    fn has_elapsed(&self, start: UnixTime, period: Duration) -> bool {
         let end = start + period;
         if end > self.now {
-            self.effects.wake_at(end);
+            self.wake_at(end);
         }
         end <= self.now
+    }
+
+    fn wake_at(&self, time: UnixTime) {
+        let earliest = self.next_run_at.get().map_or(time, |other| other.min(time));
+        self.next_run_at.set(Some(earliest));
     }
 }
 

@@ -80,6 +80,8 @@ pub struct StepEffects {
     pub problems: Vec<StepProblem>,
     /// The time at which a step is due even without an event.
     pub next_run_at: Option<UnixTime>,
+    /// The reason for a delay. It completes "The release is waiting for".
+    pub(super) waiting_for: Option<String>,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -108,9 +110,5 @@ impl StepEffects {
         if !self.problems.contains(&problem) {
             self.problems.push(problem);
         }
-    }
-
-    pub(super) fn wake_at(&mut self, time: UnixTime) {
-        self.next_run_at = Some(self.next_run_at.map_or(time, |other| other.min(time)));
     }
 }

@@ -9,7 +9,7 @@ use serde_json::json;
 use verwalter_model::application::variable_sets::{VariableField, VariableSet};
 use verwalter_model::application::variables::ScheduledProcessEntry;
 
-use super::ReleaseMachine;
+use super::ApplicationView;
 
 pub type ScheduledRelease = BTreeMap<String, ScheduledProcess>;
 pub type VariableSets = BTreeMap<String, VariableSet>;
@@ -184,9 +184,9 @@ pub fn dependencies<'a>(release: &'a ScheduledRelease, name: &'a str) -> BTreeSe
     found
 }
 
-impl ReleaseMachine<'_> {
+impl<'r> ApplicationView<'_, 'r> {
     /// Returns an image of the release that is incomplete on the node, and the fraction that has arrived.
-    pub(super) fn missing_image(&self, host: &str, version: &str) -> Option<(&String, f64)> {
+    pub(super) fn missing_image(&self, host: &str, version: &str) -> Option<(&'r String, f64)> {
         self.rollout.images(version).find_map(|image| {
             let fraction = self
                 .input

@@ -5,20 +5,21 @@ use std::collections::BTreeMap;
 use verwalter_model::application::health::{ApplicationState, ServiceHealth, ServiceState};
 use verwalter_model::application::status::{ApplicationProblemSeverity, ApplicationStatus};
 
-use super::ReleaseMachine;
+use super::ApplicationView;
 use super::health::NodeFailures;
+use super::output::StepEffects;
 use super::process::ScheduledProcess;
 use super::rollout::Phase;
 
-impl ReleaseMachine<'_> {
+impl ApplicationView<'_, '_> {
     fn service_health(&self, name: &str, service: &ScheduledProcess) -> ServiceHealth {
         let (counts, is_stopped) = (
-            self.cluster_counts(name),
+            self.input.cluster_counts(name),
             service.is_stopped || self.is_paused(service),
         );
         let mut nodes = self.input.nodes.values().filter(|node| node.is_up);
         let has_failing_requests = !is_stopped
-            && (self.is_unresponsive(name)
+            && (self.rollout.is_unresponsive(name)
                 || nodes.any(|node| node.requests.failing_services.contains(name)));
         let expected = if is_stopped {
             0
@@ -74,11 +75,15 @@ impl ReleaseMachine<'_> {
         self.input.nodes.iter().any(|(host, node)| {
             let entry = self.input.previous_entry(host, service);
             let is_pending = !node.is_applied || entry.is_none_or(|entry| entry.instances == 0);
-            node.is_up && is_pending && self.is_placed(service, host)
+            node.is_up && is_pending && self.network.is_placed(service, host)
         })
     }
 
-    fn application_state(&self, services: &BTreeMap<String, ServiceHealth>) -> ApplicationState {
+    fn application_state(
+        &self,
+        services: &BTreeMap<String, ServiceHealth>,
+        effects: &StepEffects,
+    ) -> ApplicationState {
         let has = |state| services.values().any(|service| service.state == state);
         let release = self.rollout.release(self.state.target());
         let has_public = services.keys().any(|name| self.is_public(name, &release[name]));
@@ -87,7 +92,7 @@ impl ReleaseMachine<'_> {
             .filter(|name| !has_public || self.is_public(name, &release[*name]));
         let is_stopped =
             !services.is_empty() && entrances.all(|name| services[name].state == ServiceState::Stopped);
-        let mut problems = self.effects.problems.iter();
+        let mut problems = effects.problems.iter();
         let mut nodes = self.input.nodes.values();
         let has_errors = problems.any(|problem| problem.severity == ApplicationProblemSeverity::Error)
             || nodes.any(|node| node.is_up && node.requests.is_path_broken);
@@ -96,7 +101,7 @@ impl ReleaseMachine<'_> {
             _ if has_errors || has(ServiceState::Failing) => ApplicationState::Failing,
             _ if self.settings.maintenance.is_some() => ApplicationState::Maintenance,
             Phase::Preparing { .. } | Phase::RollingOut | Phase::Stabilizing => ApplicationState::Deploying,
-            _ if self.is_rolling_back() => ApplicationState::Deploying,
+            _ if self.rollout.is_rolling_back() => ApplicationState::Deploying,
             _ if has(ServiceState::Unknown) => ApplicationState::Unknown,
             _ if services
                 .values()
@@ -111,18 +116,17 @@ impl ReleaseMachine<'_> {
     }
 
     /// A worker that has exited looks like a finished seed script, so both are reported.
-    pub(super) fn report_finished_services(&mut self) {
+    pub(super) fn report_finished_services(&self, effects: &mut StepEffects) {
         let services = self.rollout.services(self.state.target());
-        let finished = services.filter(|(name, service)| self.service_health(name, service).finished > 0);
-        for name in Vec::from_iter(finished.map(|(name, _)| name.clone())) {
+        for (name, _) in services.filter(|(name, service)| self.service_health(name, service).finished > 0) {
             let text = "it has exited with code 0, and is not restarted; add `restart: unless-stopped` to keep it \
                         running, or list it under `jobs` or `setup` in the deploy file";
-            self.effects.warn(Some(&name), text.into());
+            effects.warn(Some(name), text.into());
         }
     }
 
     /// Returns the status without its problems, to which the scheduler adds those of the placement.
-    pub(super) fn status(&self) -> ApplicationStatus {
+    pub(super) fn status(&self, effects: &StepEffects) -> ApplicationStatus {
         let services = self.rollout.release(self.state.target()).iter();
         let services = services.filter(|(_, process)| process.is_active_service() || process.is_stopped);
         let services = services.map(|(name, service)| (name.clone(), self.service_health(name, service)));
@@ -134,7 +138,7 @@ impl ReleaseMachine<'_> {
         };
         let mut processes = self.rollout.releases().values().flat_map(BTreeMap::values);
         ApplicationStatus {
-            state: Some(self.application_state(&services)),
+            state: Some(self.application_state(&services, effects)),
             has_new_errors: self.has_new_errors()
                 && services.values().any(|health| health.has_failing_requests),
             services,
@@ -148,7 +152,7 @@ impl ReleaseMachine<'_> {
                 && !processes.any(|process| process.spec.has_volume),
             data_outcome: self.data.outcome().cloned(),
             data_reservation: self.data.reservation().cloned(),
-            ..self.release_status()
+            ..self.release_status(effects.waiting_for.clone())
         }
     }
 }

@@ -9,8 +9,9 @@ use serde_derive::{Deserialize, Serialize};
 use sys::time::UnixTime;
 use verwalter_model::application::data::{BACKUP_SUBJECT, DataRelease, OFF_SITE, SnapshotRequest};
 
+use super::DataStep;
 use crate::releases::rollout::Phase;
-use crate::releases::{ReleaseMachine, period_start};
+use crate::releases::{ApplicationView, period_start};
 
 const STALE_AFTER_INTERVALS: u32 = 3;
 
@@ -51,7 +52,7 @@ impl BackupRecords {
     }
 }
 
-impl ReleaseMachine<'_> {
+impl ApplicationView<'_, '_> {
     /// Returns the release that the current data fits. The running data stores have opened the files in any case.
     pub(super) fn data_release(&self) -> DataRelease {
         let running = self.running_code();
@@ -63,7 +64,9 @@ impl ReleaseMachine<'_> {
             _ => running,
         }
     }
+}
 
+impl DataStep<'_> {
     pub(super) fn observe_backups(&mut self) {
         if matches!(self.state.phase(), Phase::Preparing { .. }) {
             self.data.backups.failed_before_restore = None;
@@ -73,7 +76,7 @@ impl ReleaseMachine<'_> {
         }
         let (config, report) = (
             self.settings.backup.clone().unwrap_or_default(),
-            self.data_report(),
+            self.data.report(self.input),
         );
         let has_volume = self
             .rollout
@@ -88,7 +91,7 @@ impl ReleaseMachine<'_> {
             && self
                 .rollout
                 .services(self.state.running())
-                .any(|(name, service)| service.spec.has_volume && self.cluster_counts(name).ready == 0);
+                .any(|(name, service)| service.spec.has_volume && self.input.cluster_counts(name).ready == 0);
         let records = &mut self.data.backups;
         let is_possible = report.map_or(records.enabled_since.is_some(), |report| report.has_backups);
         if config.is_off()
@@ -114,7 +117,7 @@ impl ReleaseMachine<'_> {
         }
         let off_site_limit = config.off_site_interval() * STALE_AFTER_INTERVALS;
         copies.retain(|name, time| {
-            self.has_elapsed(
+            self.clock.has_elapsed(
                 since.max(*time),
                 if name == OFF_SITE { off_site_limit } else { limit },
             )

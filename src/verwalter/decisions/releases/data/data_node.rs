@@ -11,9 +11,10 @@ use verwalter_model::application::data::{
     ActiveData, DataAssignment, DataReport, DataStatus, RetirementReason, old_disk_error,
 };
 
-use crate::releases::input::ObservedNode;
+use super::{DataRecords, DataStep};
+use crate::releases::input::{ObservedNode, StepInput};
 use crate::releases::process::volume_names;
-use crate::releases::{Changes, ReleaseMachine};
+use crate::releases::{ApplicationView, Changes};
 
 /// A node reports files that were copied to it within this time.
 const REPORT_DELAY: Duration = Duration::from_secs(4);
@@ -46,7 +47,47 @@ impl DataNodeRecord {
     }
 }
 
-impl<'a> ReleaseMachine<'a> {
+impl DataRecords {
+    /// Returns the installation that has the data, if it is reachable.
+    pub(super) fn holder<'a>(&self, input: &'a StepInput) -> Option<&'a ObservedNode> {
+        let data = self.node.as_ref()?;
+        input.node_if_up(&data.host).filter(|node| node.id == data.id)
+    }
+
+    /// Returns the report of the data node, once it has the current generation.
+    pub(super) fn report<'a>(&self, input: &'a StepInput) -> Option<&'a DataReport> {
+        let generation = self.node.as_ref()?.active.generation;
+        self.holder(input)?
+            .data
+            .as_ref()
+            .filter(|report| report.generation == generation)
+    }
+
+    /// Returns whether the data node has an earlier state of the volumes than it has already reported.
+    fn has_old_disk(&self, input: &StepInput) -> bool {
+        let report = self.holder(input).and_then(|node| node.data.as_ref());
+        report.zip(self.node.as_ref()).is_some_and(|(report, data)| {
+            data.active.checkpoint.is_some()
+                && !report.volumes.is_empty()
+                && (report.generation, report.checkpoint) < (data.active.generation, data.active.checkpoint)
+        })
+    }
+
+    /// Returns whether the services with volumes cannot start, whatever their release is.
+    pub fn lacks_current_disk(&self, input: &StepInput) -> bool {
+        let report = self.holder(input).and_then(|node| node.data.as_ref());
+        let lacks_volume = report
+            .zip(self.node.as_ref())
+            .is_some_and(|(report, data)| !data.active.volumes.is_subset(&report.volumes));
+        lacks_volume || self.has_old_disk(input)
+    }
+
+    pub fn is_fenced(&self) -> bool {
+        self.node.as_ref().is_some_and(|data| data.is_fenced)
+    }
+}
+
+impl<'a> ApplicationView<'a, '_> {
     /// Returns the node on which processes with a volume may run. It may be unreachable. The sandbox chooses the
     /// node only until the data has a record.
     pub fn data_node(&self) -> Result<&'a String, String> {
@@ -87,26 +128,106 @@ impl<'a> ReleaseMachine<'a> {
         requested.filter(|host| **host != data.host && data.overridden.as_ref() != Some(*host))
     }
 
+    fn unreachable_error(&self, host: &str) -> String {
+        format!(
+            "its data node {host} is unreachable; check its network and its verwalter. Only if its disk is lost, \
+             restore a backup with `verwalter recover {}`",
+            self.input.name
+        )
+    }
+
+    /// Lists the volumes whose absence on `host` makes a plain confirmation look like a mistake: they still exist
+    /// on the data node. In a cluster without backups, a completely empty directory counts as intended.
+    fn volumes_missing_on(&self, host: &str) -> Option<String> {
+        let (source, target) = (
+            self.data.report(self.input)?,
+            self.input.nodes.get(host)?.data.as_ref()?,
+        );
+        let used = &self.data.node.as_ref()?.active.volumes;
+        let missing = &(used & &source.volumes) - &target.volumes;
+        let is_suspicious = target.has_backups || !target.volumes.is_empty();
+        (is_suspicious && !missing.is_empty()).then(|| Vec::from_iter(missing).join(", "))
+    }
+
+    pub fn data_assignment(&self, host: &str) -> Option<DataAssignment> {
+        let (data, id) = (self.data.node.as_ref()?, self.network.machine_id(host)?);
+        match data.retiring.get(id) {
+            _ if !data.is_fenced => None,
+            _ if *id == data.id => Some(DataAssignment::Active(data.active.clone())),
+            // A moved directory expires, so it stays in place until the new data node has activated its copy.
+            Some(RetirementReason::Moved) if self.data.report(self.input).is_none() => None,
+            reason => reason.copied().map(DataAssignment::Retired),
+        }
+    }
+
+    pub fn data_status(&self) -> Option<DataStatus> {
+        let operation = self
+            .data
+            .operation
+            .as_ref()
+            .map(|pending| pending.operation.clone());
+        let unclaimed = || DataNodeRecord {
+            host: self.settings.data.clone().unwrap_or_default(),
+            ..DataNodeRecord::default()
+        };
+        let data = self
+            .data
+            .node
+            .clone()
+            .or_else(|| operation.is_some().then(unclaimed))?;
+        let (backups, release) = (&self.data.backups, self.data_release());
+        Some(DataStatus {
+            node: data.host,
+            machine_id: data.id,
+            generation: data.active.generation,
+            checkpoint: data.active.checkpoint,
+            volumes: data.active.volumes,
+            is_lost: self.data.holder(self.input).is_none(),
+            release: release.version,
+            is_migrating: self.may_be_migrating(),
+            is_backed_up: backups.enabled_since.is_some(),
+            backup: self.settings.backup.clone().unwrap_or_default(),
+            last_backup_at: backups.newest_time(),
+            backup_copies: backups.newest_copies(),
+            log: self.data.report(self.input).and_then(|report| report.log.clone()),
+            forecasts: self
+                .data
+                .report(self.input)
+                .map(|report| report.forecasts.clone())
+                .unwrap_or_default(),
+            snapshot_request: self.pending_snapshot().cloned(),
+            operation,
+            commit: release.commit,
+            data_stores: release.data_stores,
+            backup_releases: self.data.backup_releases.keys().cloned().collect(),
+            off_site_release: backups.off_site_release.clone(),
+            restores: self.data.restores.clone(),
+            is_restored_after_failure: backups.failed_before_restore.as_ref() == Some(self.state.candidate()),
+        })
+    }
+}
+
+impl<'a> DataStep<'a> {
     fn report_requested_data_node(&mut self) {
-        let Some((host, data)) = self.requested_data_node().zip(self.data.node.as_ref()) else {
+        let Some((host, data)) = self.view().requested_data_node().zip(self.data.node.as_ref()) else {
             return;
         };
         let (name, current) = (&self.input.name, &data.host);
-        let command = match self.data_holder() {
+        let command = match self.data.holder(self.input) {
             _ if !self.settings.replica_nodes.is_empty() => String::new(),
             Some(_) => format!("run `verwalter move {name} {host}`, or "),
             None => format!("run `verwalter recover {name} {host}`, or "),
         };
         let text = format!(
             "the data stays on {current}, although the sandbox names {host}; {command}set `data: {current}`. {}",
-            self.confirmation_hint(host)
+            self.view().confirmation_hint(host)
         );
         self.effects.warn(None, text);
     }
 
     /// Returns a service that still writes to the volumes, so that a manual copy of them is incomplete.
     fn running_writer(&self) -> Option<&String> {
-        let holder = self.data_holder()?;
+        let holder = self.data.holder(self.input)?;
         let mut processes = self.rollout.release(self.state.running()).iter();
         let (name, _) = processes.find(|(name, process)| {
             let counts = holder.services.get(*name);
@@ -120,6 +241,7 @@ impl<'a> ReleaseMachine<'a> {
     /// Records the data node before `process` uses it, or reports why the process has to wait.
     pub(super) fn claim_data_node(&mut self, process: &str) -> Option<&'a String> {
         let host = self
+            .view()
             .data_node()
             .map_err(|problem| self.effects.error(Some(process), problem))
             .ok()?;
@@ -128,59 +250,18 @@ impl<'a> ReleaseMachine<'a> {
                 let data = self.data.node.get_or_insert_default();
                 (data.host, data.id) = (host.clone(), node.id.clone());
             }
-            None => self.effects.error(Some(process), self.unreachable_error(host)),
+            None => self
+                .effects
+                .error(Some(process), self.view().unreachable_error(host)),
         }
         Some(host)
-    }
-
-    fn unreachable_error(&self, host: &str) -> String {
-        format!(
-            "its data node {host} is unreachable; check its network and its verwalter. Only if its disk is lost, \
-             restore a backup with `verwalter recover {}`",
-            self.input.name
-        )
-    }
-
-    /// Returns the installation that has the data, if it is reachable.
-    pub(super) fn data_holder(&self) -> Option<&'a ObservedNode> {
-        let data = self.data.node.as_ref()?;
-        self.input
-            .node_if_up(&data.host)
-            .filter(|node| node.id == data.id)
-    }
-
-    /// Returns the report of the data node, once it has the current generation.
-    pub(super) fn data_report(&self) -> Option<&'a DataReport> {
-        let generation = self.data.node.as_ref()?.active.generation;
-        self.data_holder()?
-            .data
-            .as_ref()
-            .filter(|report| report.generation == generation)
-    }
-
-    /// Returns whether the data node has an earlier state of the volumes than it has already reported.
-    fn has_old_disk(&self) -> bool {
-        let report = self.data_holder().and_then(|node| node.data.as_ref());
-        report.zip(self.data.node.as_ref()).is_some_and(|(report, data)| {
-            data.active.checkpoint.is_some()
-                && !report.volumes.is_empty()
-                && (report.generation, report.checkpoint) < (data.active.generation, data.active.checkpoint)
-        })
-    }
-
-    /// Returns whether the services with volumes cannot start, whatever their release is.
-    pub fn lacks_current_disk(&self) -> bool {
-        let report = self.data_holder().and_then(|node| node.data.as_ref());
-        let lacks_volume = report
-            .zip(self.data.node.as_ref())
-            .is_some_and(|(report, data)| !data.active.volumes.is_subset(&report.volumes));
-        lacks_volume || self.has_old_disk()
     }
 
     /// The records of a single server are reset together with its disk, so only a backup shows that the disk is old.
     fn require_newer_checkpoint(&mut self) {
         let report = self
-            .data_report()
+            .data
+            .report(self.input)
             .filter(|report| report.newer_backup_generation.is_some());
         if let Some((report, data)) = report.zip(self.data.node.as_mut()) {
             let required = report.checkpoint.map(|time| time + Duration::from_millis(1));
@@ -210,16 +291,6 @@ impl<'a> ReleaseMachine<'a> {
         data.host.clone_from(host);
     }
 
-    /// Lists the volumes whose absence on `host` makes a plain confirmation look like a mistake: they still exist
-    /// on the data node. In a cluster without backups, a completely empty directory counts as intended.
-    fn volumes_missing_on(&self, host: &str) -> Option<String> {
-        let (source, target) = (self.data_report()?, self.input.nodes.get(host)?.data.as_ref()?);
-        let used = &self.data.node.as_ref()?.active.volumes;
-        let missing = &(used & &source.volumes) - &target.volumes;
-        let is_suspicious = target.has_backups || !target.volumes.is_empty();
-        (is_suspicious && !missing.is_empty()).then(|| Vec::from_iter(missing).join(", "))
-    }
-
     /// Handles `verwalter action APP data host=NODE`.
     pub(super) fn confirm_data_node(&mut self, changes: &mut Changes) {
         let (input, pending) = (self.input, self.data.confirmation.take());
@@ -236,13 +307,13 @@ impl<'a> ReleaseMachine<'a> {
             return;
         };
         let may_be_empty = action.is_some_and(|action| action.volumes.as_deref() == Some("empty"));
-        if !may_be_empty && recorded != Some(&host) && self.data_report().is_some() {
+        if !may_be_empty && recorded != Some(&host) && self.data.report(self.input).is_some() {
             let since = since.min(self.now);
-            if !self.has_elapsed(since, REPORT_DELAY) || !node.has_reported {
+            if !self.clock.has_elapsed(since, REPORT_DELAY) || !node.has_reported {
                 self.data.confirmation = Some((host, since));
                 return;
             }
-            if let Some(volumes) = self.volumes_missing_on(&host) {
+            if let Some(volumes) = self.view().volumes_missing_on(&host) {
                 let refusal = format!("{host} was refused as the data node, because it lacks {volumes}");
                 return self.effects.changes.push(refusal);
             }
@@ -256,19 +327,21 @@ impl<'a> ReleaseMachine<'a> {
                 return self.effects.changes.push(refusal);
             }
         }
-        let is_complete = self.data_report().zip(self.data.node.as_ref());
+        let is_complete = self.data.report(self.input).zip(self.data.node.as_ref());
         let is_complete =
             is_complete.is_none_or(|(report, data)| data.active.volumes.is_subset(&report.volumes));
-        let is_lost =
-            self.is_data_fenced() && self.data_holder().is_none() && self.settings.replica_nodes.is_empty();
+        let is_lost = self.data.is_fenced()
+            && self.data.holder(self.input).is_none()
+            && self.settings.replica_nodes.is_empty();
         let previous = self.data.node.clone().unwrap_or_default();
-        let is_other_data = previous.id != node.id || self.has_old_disk();
+        let is_other_data = previous.id != node.id || self.data.has_old_disk(self.input);
         if is_other_data || !is_complete {
             self.require_jobs(changes);
         }
         // The accepted data must outrank the backups that were taken after the disk image.
         let newer = self
-            .data_report()
+            .data
+            .report(self.input)
             .and_then(|report| report.newer_backup_generation);
         let active = ActiveData {
             generation: previous.active.generation.max(newer.unwrap_or_default())
@@ -320,13 +393,19 @@ impl<'a> ReleaseMachine<'a> {
         self.follow_renamed_data_node();
         self.report_requested_data_node();
         self.require_newer_checkpoint();
-        if let Some(data) = self.data.node.as_ref().filter(|_| self.has_old_disk()) {
+        if let Some(data) = self
+            .data
+            .node
+            .as_ref()
+            .filter(|_| self.data.has_old_disk(self.input))
+        {
             self.effects
                 .error(None, old_disk_error(&self.input.name, &data.host));
         }
-        let (input, report, used) = (self.input, self.data_report(), self.used_volumes());
+        let (input, report, used) = (self.input, self.data.report(self.input), self.used_volumes());
         let has_backups = self
-            .data_holder()
+            .data
+            .holder(self.input)
             .and_then(|node| node.data.as_ref())
             .is_some_and(|report| report.has_backups);
         let Some(data) = &mut self.data.node else {
@@ -377,65 +456,5 @@ impl<'a> ReleaseMachine<'a> {
         let releases =
             [self.state.running(), self.state.target()].map(|version| self.rollout.release(version));
         volume_names(releases.into_iter().flat_map(BTreeMap::values))
-    }
-
-    pub fn data_assignment(&self, host: &str) -> Option<DataAssignment> {
-        let (data, id) = (self.data.node.as_ref()?, self.network.machine_id(host)?);
-        match data.retiring.get(id) {
-            _ if !data.is_fenced => None,
-            _ if *id == data.id => Some(DataAssignment::Active(data.active.clone())),
-            // A moved directory expires, so it stays in place until the new data node has activated its copy.
-            Some(RetirementReason::Moved) if self.data_report().is_none() => None,
-            reason => reason.copied().map(DataAssignment::Retired),
-        }
-    }
-
-    pub fn is_data_fenced(&self) -> bool {
-        self.data.node.as_ref().is_some_and(|data| data.is_fenced)
-    }
-
-    pub fn data_status(&self) -> Option<DataStatus> {
-        let operation = self
-            .data
-            .operation
-            .as_ref()
-            .map(|pending| pending.operation.clone());
-        let unclaimed = || DataNodeRecord {
-            host: self.settings.data.clone().unwrap_or_default(),
-            ..DataNodeRecord::default()
-        };
-        let data = self
-            .data
-            .node
-            .clone()
-            .or_else(|| operation.is_some().then(unclaimed))?;
-        let (backups, release) = (&self.data.backups, self.data_release());
-        Some(DataStatus {
-            node: data.host,
-            machine_id: data.id,
-            generation: data.active.generation,
-            checkpoint: data.active.checkpoint,
-            volumes: data.active.volumes,
-            is_lost: self.data_holder().is_none(),
-            release: release.version,
-            is_migrating: self.may_be_migrating(),
-            is_backed_up: backups.enabled_since.is_some(),
-            backup: self.settings.backup.clone().unwrap_or_default(),
-            last_backup_at: backups.newest_time(),
-            backup_copies: backups.newest_copies(),
-            log: self.data_report().and_then(|report| report.log.clone()),
-            forecasts: self
-                .data_report()
-                .map(|report| report.forecasts.clone())
-                .unwrap_or_default(),
-            snapshot_request: self.pending_snapshot().cloned(),
-            operation,
-            commit: release.commit,
-            data_stores: release.data_stores,
-            backup_releases: self.data.backup_releases.keys().cloned().collect(),
-            off_site_release: backups.off_site_release.clone(),
-            restores: self.data.restores.clone(),
-            is_restored_after_failure: backups.failed_before_restore.as_ref() == Some(self.state.candidate()),
-        })
     }
 }

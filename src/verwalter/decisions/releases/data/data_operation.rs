@@ -28,10 +28,11 @@ use verwalter_model::application::data::{
     ActiveData, DataOperation, DataOutcome, DataRequest, OPERATION_ACTION, OPERATION_LEASE, RetirementReason,
 };
 
+use super::DataStep;
 use crate::releases::jobs::{JobChange, RunSelection};
 use crate::releases::process::ScheduledProcess;
 use crate::releases::rollout::{PendingRelease, Phase};
-use crate::releases::{Changes, ReleaseMachine};
+use crate::releases::{ApplicationView, Changes};
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct PendingDataOperation {
@@ -42,7 +43,16 @@ pub struct PendingDataOperation {
     pub release: Option<PendingRelease>,
 }
 
-impl ReleaseMachine<'_> {
+impl ApplicationView<'_, '_> {
+    /// A restore also restarts the services without a volume, whose caches would not match the older data.
+    pub fn is_paused(&self, process: &ScheduledProcess) -> bool {
+        let pending = self.data.operation.as_ref();
+        pending.is_some_and(|pending| process.spec.has_volume || pending.operation.kind != Move)
+            || self.is_empty_copy()
+    }
+}
+
+impl DataStep<'_> {
     pub(super) fn advance_data_operation(&mut self, changes: &mut Changes) {
         let is_serving = self
             .data
@@ -70,19 +80,12 @@ impl ReleaseMachine<'_> {
         }
     }
 
-    /// A restore also restarts the services without a volume, whose caches would not match the older data.
-    pub fn is_paused(&self, process: &ScheduledProcess) -> bool {
-        let pending = self.data.operation.as_ref();
-        pending.is_some_and(|pending| process.spec.has_volume || pending.operation.kind != Move)
-            || self.is_empty_copy()
-    }
-
     pub(super) fn explain_wait_for_data(&mut self) {
         let pending = self.data.operation.as_ref().map(|pending| &pending.operation);
         if let (Some(operation), Phase::Preparing { .. }) =
             (pending.or(self.data.reservation()), self.state.phase())
         {
-            self.waiting_for = Some(format!("the {} to finish", operation.kind));
+            self.effects.waiting_for = Some(format!("the {} to finish", operation.kind));
         }
     }
 
@@ -131,7 +134,7 @@ impl ReleaseMachine<'_> {
     fn begin_operation(&mut self, operation: &DataOperation) -> Result<(), String> {
         let target_id = self.check_operation(operation)?;
         let release = self.redeem_reservation(operation)?;
-        self.effects.wake_at(self.now + OPERATION_LEASE);
+        self.clock.wake_at(self.now + OPERATION_LEASE);
         self.effects.changes.push(format!(
             "services stop for a {} to {}",
             operation.kind, operation.target
@@ -181,8 +184,8 @@ impl ReleaseMachine<'_> {
                 "the job {job} is running; wait for it, or run `vagga cancel --on {name} {job}`"
             ));
         }
-        match (operation.kind, data, self.data_holder()) {
-            (Restore, ..) if self.data_node()? != target => {
+        match (operation.kind, data, self.data.holder(self.input)) {
+            (Restore, ..) if self.view().data_node()? != target => {
                 return Err(format!("{target} is not the data node of {name}"));
             }
             (Move, Some(data), None) => {
@@ -201,6 +204,7 @@ impl ReleaseMachine<'_> {
         }
         // An older image may not be able to open the files. A recovery cannot wait for a rollout.
         if let Some(service) = self
+            .view()
             .data_store_with_other_image(target)
             .filter(|_| operation.kind == Move)
         {
@@ -234,7 +238,9 @@ impl ReleaseMachine<'_> {
             .node_if_up(&operation.target)
             .is_some_and(|node| node.id == pending.target_id);
         match operation.phase {
-            Stopping | Stopped if self.has_elapsed(pending.renewed_at, OPERATION_LEASE) || !has_target => {
+            Stopping | Stopped
+                if self.clock.has_elapsed(pending.renewed_at, OPERATION_LEASE) || !has_target =>
+            {
                 operation.phase = Aborted
             }
             _ if !self.input.is_replicated => {}
@@ -337,11 +343,13 @@ impl ReleaseMachine<'_> {
         };
         let is_ready = |host: &String| {
             self.input.node_if_up(host).is_none_or(|node| {
-                node.is_applied && node.is_network_applied && !self.readiness(host, |_| true).is_degraded
+                node.is_applied
+                    && node.is_network_applied
+                    && !self.input.readiness(host, |_| true).is_degraded
             })
         };
-        self.data_report().is_some()
-            && !self.awaits_root_response()
+        self.data.report(self.input).is_some()
+            && !self.view().awaits_root_response()
             && previous.roles.keys().all(is_ready)
             && self
                 .rollout

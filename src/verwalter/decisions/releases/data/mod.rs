@@ -14,6 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_derive::{Deserialize, Serialize};
 use sys::time::UnixTime;
 use verwalter_model::application::data::{DataOperation, DataOutcome, RestoreRecord};
+use verwalter_model::application::input::ApplicationSettings;
 
 use self::backups::BackupRecords;
 use self::data_node::DataNodeRecord;
@@ -21,8 +22,12 @@ use self::data_operation::PendingDataOperation;
 use self::existing_volumes::ExistingVolumes;
 use self::replicas::ReplicaRecord;
 use self::transition::DataReservation;
-use crate::releases::jobs::JobChange;
-use crate::releases::{Changes, ReleaseMachine};
+use crate::releases::input::StepInput;
+use crate::releases::jobs::{JobChange, JobRecords};
+use crate::releases::network::NetworkRecords;
+use crate::releases::output::StepEffects;
+use crate::releases::rollout::{ReleaseState, RolloutRecords};
+use crate::releases::{ApplicationView, Changes, StepClock};
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -109,8 +114,34 @@ impl DataRecords {
     }
 }
 
-impl ReleaseMachine<'_> {
-    pub(super) fn observe_data(&mut self) -> Changes {
+/// Changes the records of the data, and only reads the records of the other owners.
+pub(super) struct DataStep<'a> {
+    pub input: &'a StepInput,
+    pub settings: &'a ApplicationSettings,
+    pub now: UnixTime,
+    pub clock: &'a StepClock,
+    pub state: &'a ReleaseState,
+    pub rollout: &'a RolloutRecords,
+    pub jobs: &'a JobRecords,
+    pub data: &'a mut DataRecords,
+    pub network: &'a NetworkRecords,
+    pub effects: &'a mut StepEffects,
+}
+
+impl<'a> DataStep<'a> {
+    fn view(&self) -> ApplicationView<'a, '_> {
+        ApplicationView {
+            input: self.input,
+            settings: self.settings,
+            state: self.state,
+            rollout: self.rollout,
+            jobs: self.jobs,
+            data: self.data,
+            network: self.network,
+        }
+    }
+
+    pub(super) fn observe(&mut self) -> Changes {
         let mut changes = Changes::default();
         self.confirm_data_node(&mut changes);
         self.observe_volumes();
@@ -119,7 +150,7 @@ impl ReleaseMachine<'_> {
     }
 
     /// Follows `observe_data`, because the reports and `is_replicated` refer to the previous schedule.
-    pub(super) fn step_data(&mut self) -> Changes {
+    pub(super) fn step(&mut self) -> Changes {
         let mut changes = Changes::default();
         self.handle_data_requests(&mut changes);
         self.stop_empty_copy(&mut changes);
@@ -129,7 +160,7 @@ impl ReleaseMachine<'_> {
         changes
     }
 
-    pub(super) fn change_data(&mut self, change: DataChange) {
+    pub(super) fn change(&mut self, change: DataChange) {
         match change {
             DataChange::Claim(process) => _ = self.claim_data_node(&process),
             DataChange::SkipSnapshot(skips) => self.data.backups.skips_snapshot = skips,
@@ -144,7 +175,7 @@ impl ReleaseMachine<'_> {
         }
     }
 
-    pub(super) fn finish_data_step(&mut self) {
+    pub(super) fn finish(&mut self) {
         let backups = &mut self.data.backups.before_releases;
         backups.retain(|version, _| self.rollout.releases().contains_key(version));
         self.record_backup_releases();

@@ -6,7 +6,8 @@
 use serde_derive::{Deserialize, Serialize};
 use verwalter_model::application::replica_rules::check_order;
 
-use crate::releases::ReleaseMachine;
+use super::{DataRecords, DataStep};
+use crate::releases::ApplicationView;
 
 /// The identity of the replicated volumes on one node.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -19,16 +20,18 @@ pub struct ReplicaRecord {
     is_retired: bool,
 }
 
-impl ReleaseMachine<'_> {
+impl DataRecords {
     /// Returns the number and the node of each replica, including the replicas that cannot run.
     pub fn replicas(&self) -> impl Iterator<Item = (usize, &String)> {
-        let current = self.data.replicas.iter().filter(|(_, record)| !record.is_retired);
+        let current = self.replicas.iter().filter(|(_, record)| !record.is_retired);
         current.map(|(host, record)| (record.number, host))
     }
+}
 
+impl ApplicationView<'_, '_> {
     /// Includes the replicas that have yet to start, because containers copy the hosts file only once.
     pub fn replica_count(&self) -> usize {
-        let counts = self.replicas().map(|(number, _)| number + 1);
+        let counts = self.data.replicas().map(|(number, _)| number + 1);
         counts.fold(self.settings.replica_nodes.len(), usize::max)
     }
 
@@ -45,18 +48,20 @@ impl ReleaseMachine<'_> {
             .find_map(|version| self.rollout.release(version).get(name));
         process.is_some_and(|process| process.spec.is_replicated)
     }
+}
 
+impl DataStep<'_> {
     /// Applies `replica-nodes` and `verwalter action APP replica host=NODE` to the records.
     pub(super) fn assign_replicas(&mut self) {
         let mut processes = self.rollout.releases().values().flatten();
-        if !processes.any(|(name, _)| self.is_replicated_service(name)) {
+        if !processes.any(|(name, _)| self.view().is_replicated_service(name)) {
             return;
         }
         let nodes = &self.settings.replica_nodes;
         if nodes.is_empty() {
             return self.effects.error(None, "it has replicated services, but the sandbox has no `replica-nodes`; add them and deploy the configuration".into());
         }
-        if let Err(problem) = check_order(self.replicas(), nodes) {
+        if let Err(problem) = check_order(self.data.replicas(), nodes) {
             return self.effects.error(None, problem);
         }
         for record in self.data.replicas.values_mut() {

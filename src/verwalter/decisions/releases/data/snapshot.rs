@@ -10,15 +10,16 @@ use std::time::Duration;
 use common::application::process::ReleaseProcessKind;
 use verwalter_model::application::data::{BACKUP_SUBJECT, DataOutcome, SnapshotRequest, WHOLE_RELEASE};
 
+use super::DataStep;
 use crate::releases::rollout::Phase;
-use crate::releases::{ReleaseMachine, period_start};
+use crate::releases::{ApplicationView, Progress, period_start};
 
 /// A rollback that downgrades a data store waits this long for its snapshot.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(600);
 /// The limit for other rollbacks, and for a data node that does not report its volumes.
 const SHORT_SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(10);
 
-impl ReleaseMachine<'_> {
+impl<'r> ApplicationView<'_, 'r> {
     /// Returns whether the candidate gives a service other code or variables. Restarts and scaling do not count.
     fn changes_code(&self) -> bool {
         let (running, sets) = (
@@ -48,18 +49,52 @@ impl ReleaseMachine<'_> {
             && candidate.is_none_or(|release| release.request.kind.repeated_version().is_none())
     }
 
-    /// Requests the snapshot if the candidate needs one. Returns whether the candidate has to wait.
-    pub fn awaits_snapshot(&mut self) -> bool {
-        let (job, backups) = (self.next_job().cloned(), &self.data.backups);
-        if backups.enabled_since.is_none() || backups.skips_snapshot || job.is_none() && !self.changes_code()
+    fn snapshot_outcome(&self) -> Option<&'r DataOutcome> {
+        let request = self.data.backups.request.as_ref()?;
+        self.data
+            .report(self.input)?
+            .requested_snapshot
+            .as_ref()
+            .filter(|outcome| outcome.id == request.id)
+    }
+
+    pub(super) fn pending_snapshot(&self) -> Option<&'r SnapshotRequest> {
+        self.data
+            .backups
+            .request
+            .as_ref()
+            .filter(|_| matches!(self.state.phase(), Phase::Preparing { .. }))
+    }
+
+    pub fn is_taking_snapshot(&self) -> bool {
+        self.pending_snapshot().is_some()
+            && self.data.report(self.input).is_some()
+            && self.snapshot_outcome().is_none()
+    }
+
+    pub fn snapshot_failure(&self) -> Option<String> {
+        let error = self.snapshot_outcome()?.error.as_ref()?;
+        self.requires_snapshot().then(|| {
+            format!("the backup before it failed: {error}. To deploy without a backup, pass --no-backup")
+        })
+    }
+}
+
+impl DataStep<'_> {
+    /// Requests the snapshot if the candidate needs one.
+    pub fn take_snapshot(&mut self) -> Progress {
+        let (job, backups) = (self.view().next_job().cloned(), &self.data.backups);
+        if backups.enabled_since.is_none()
+            || backups.skips_snapshot
+            || job.is_none() && !self.view().changes_code()
         {
-            return false;
+            return Progress::Done;
         }
         if backups.request.is_none() {
             // The job of a superseded release may still be changing the data.
             let mut runs = self.jobs.runs().iter();
             if job.is_some() && runs.any(|(name, run)| run.is_busy() && run.is_release_job(name)) {
-                return true;
+                return Progress::Waiting;
             }
             self.data.backups.requested_at = None;
             self.data.backups.request = Some(SnapshotRequest {
@@ -69,54 +104,32 @@ impl ReleaseMachine<'_> {
         }
         let since = period_start(self.data.backups.requested_at, self.now);
         self.data.backups.requested_at = Some(since);
-        if let Some(id) = self.snapshot_outcome().and_then(|outcome| outcome.backup.clone()) {
+        if let Some(id) = self
+            .view()
+            .snapshot_outcome()
+            .and_then(|outcome| outcome.backup.clone())
+        {
             // After a retry, only the first backup precedes the migration.
             let backups = &mut self.data.backups.before_releases;
             backups.entry(self.state.candidate().clone()).or_insert(id);
         }
-        let timeout = if self.is_candidate_a_copy() || self.data_report().is_none() {
+        let timeout = if self.view().is_candidate_a_copy() || self.data.report(self.input).is_none() {
             SHORT_SNAPSHOT_TIMEOUT
         } else {
             SNAPSHOT_TIMEOUT
         };
-        let must_wait = self.snapshot_outcome().is_none()
-            && (self.requires_snapshot()
-                || self.data_holder().is_some() && !self.has_elapsed(since, timeout));
-        if must_wait {
-            let subject = match self.data_holder() {
-                Some(_) => "the snapshot of the volumes",
-                None => "the data node to take a snapshot; to deploy without it, pass --no-backup",
-            };
-            self.waiting_for = Some(subject.into());
+        let must_wait = self.view().snapshot_outcome().is_none()
+            && (self.view().requires_snapshot()
+                || self.data.holder(self.input).is_some() && !self.clock.has_elapsed(since, timeout));
+        if !must_wait {
+            return Progress::Done;
         }
-        must_wait
-    }
-
-    fn snapshot_outcome(&self) -> Option<&DataOutcome> {
-        let request = self.data.backups.request.as_ref()?;
-        self.data_report()?
-            .requested_snapshot
-            .as_ref()
-            .filter(|outcome| outcome.id == request.id)
-    }
-
-    pub(super) fn pending_snapshot(&self) -> Option<&SnapshotRequest> {
-        self.data
-            .backups
-            .request
-            .as_ref()
-            .filter(|_| matches!(self.state.phase(), Phase::Preparing { .. }))
-    }
-
-    pub fn is_taking_snapshot(&self) -> bool {
-        self.pending_snapshot().is_some() && self.data_report().is_some() && self.snapshot_outcome().is_none()
-    }
-
-    pub fn snapshot_failure(&self) -> Option<String> {
-        let error = self.snapshot_outcome()?.error.as_ref()?;
-        self.requires_snapshot().then(|| {
-            format!("the backup before it failed: {error}. To deploy without a backup, pass --no-backup")
-        })
+        let subject = match self.data.holder(self.input) {
+            Some(_) => "the snapshot of the volumes",
+            None => "the data node to take a snapshot; to deploy without it, pass --no-backup",
+        };
+        self.effects.waiting_for = Some(subject.into());
+        Progress::Waiting
     }
 
     /// Warns while a rollback continues without its snapshot.
@@ -126,7 +139,7 @@ impl ReleaseMachine<'_> {
         {
             return;
         }
-        let reason = match self.snapshot_outcome() {
+        let reason = match self.view().snapshot_outcome() {
             Some(outcome) => outcome.error.clone(),
             None => Some("the data node has not taken the snapshot in time".into()),
         };

@@ -12,10 +12,11 @@ use sys::time::UnixTime;
 use verwalter_model::application::data::{DataOperation, OPERATION_LEASE, RestoreRecord};
 use verwalter_model::application::status::ApplicationReleaseOutcome;
 
+use super::DataStep;
+use crate::releases::Changes;
 use crate::releases::jobs::JobChange;
 use crate::releases::process::VariableSets;
 use crate::releases::rollout::{PendingRelease, RolloutChange, keep_data_store};
-use crate::releases::{Changes, ReleaseMachine};
 
 const MAX_RESTORE_RECORDS: usize = 20;
 const DAY_SECS: u64 = 86_400;
@@ -32,12 +33,12 @@ pub struct DataReservation {
     candidate: String,
 }
 
-impl ReleaseMachine<'_> {
+impl DataStep<'_> {
     pub(super) fn reserve(&mut self, operation: &DataOperation) -> Result<(), String> {
         self.check_data_is_unchanged(operation)?;
         self.check_release_is_unchanged(operation)?;
         self.release_of_data(operation)?;
-        self.effects.wake_at(self.now + OPERATION_LEASE);
+        self.clock.wake_at(self.now + OPERATION_LEASE);
         self.data.reservation = Some(DataReservation {
             operation: operation.clone(),
             renewed_at: self.now,
@@ -51,7 +52,7 @@ impl ReleaseMachine<'_> {
             return;
         };
         reservation.renewed_at = reservation.renewed_at.min(self.now);
-        if !self.has_elapsed(reservation.renewed_at, OPERATION_LEASE)
+        if !self.clock.has_elapsed(reservation.renewed_at, OPERATION_LEASE)
             && self.input.node_if_up(&reservation.operation.target).is_some()
         {
             self.data.reservation = Some(reservation);
@@ -116,7 +117,7 @@ impl ReleaseMachine<'_> {
         let are_stores_unknown =
             wanted.data_stores.is_empty() && uploaded.request.kind.repeated_version().is_some();
         if !choice.with_release || are_stores_unknown {
-            self.keep_data_stores(&mut processes, false);
+            self.view().keep_data_stores(&mut processes, false);
             variable_sets.extend(self.rollout.variable_sets().cloned().unwrap_or_default());
         }
         Ok(Some(PendingRelease {
@@ -138,12 +139,12 @@ impl ReleaseMachine<'_> {
         let record = RestoreRecord {
             generation: operation.generation,
             details: operation.restore.clone(),
-            replaced: self.data_release(),
+            replaced: self.view().data_release(),
         };
         let restores = &mut self.data.restores;
         restores.push(record);
         restores.drain(..restores.len().saturating_sub(MAX_RESTORE_RECORDS));
-        let outcome = self.outcome(self.state.candidate());
+        let outcome = self.rollout.outcome(self.state.candidate());
         let has_failed = outcome.is_some_and(|outcome| outcome != ApplicationReleaseOutcome::Deployed);
         self.data.backups.failed_before_restore = has_failed.then(|| self.state.candidate().clone());
         self.data.backups.before_releases.clear();
@@ -177,7 +178,7 @@ impl ReleaseMachine<'_> {
     pub(super) fn record_backup_releases(&mut self) {
         // Rounding to days keeps the schedule from changing in every step.
         let end_of_day = UnixTime::from_secs((self.now.as_secs() / DAY_SECS + 1) * DAY_SECS);
-        let (current, releases) = (self.data_release(), &mut self.data.backup_releases);
+        let (current, releases) = (self.view().data_release(), &mut self.data.backup_releases);
         releases.retain(|_, until| *until > self.now);
         while releases.len() > MAX_BACKUP_RELEASES {
             let oldest = releases.iter().min_by_key(|(_, until)| **until);

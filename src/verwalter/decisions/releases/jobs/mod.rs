@@ -7,11 +7,17 @@ use std::collections::BTreeMap;
 
 use serde_derive::{Deserialize, Serialize};
 use sys::time::UnixTime;
+use verwalter_model::application::input::ApplicationSettings;
 use verwalter_model::application::status::{ApplicationJobState, ApplicationJobStatus};
 
 pub use self::runs::{JobRun, RunCleanup};
 use self::timers::CommandTimer;
-use crate::releases::{Changes, ReleaseMachine};
+use crate::releases::data::DataRecords;
+use crate::releases::input::StepInput;
+use crate::releases::network::NetworkRecords;
+use crate::releases::output::StepEffects;
+use crate::releases::rollout::{ReleaseState, RolloutRecords};
+use crate::releases::{ApplicationView, Changes, StepClock};
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -115,8 +121,34 @@ impl JobRecords {
     }
 }
 
-impl ReleaseMachine<'_> {
-    pub(super) fn step_jobs(&mut self) -> Changes {
+/// Changes the runs and timers, and only reads the records of the other owners.
+pub(super) struct JobStep<'a> {
+    pub input: &'a StepInput,
+    pub settings: &'a ApplicationSettings,
+    pub now: UnixTime,
+    pub clock: &'a StepClock,
+    pub state: &'a ReleaseState,
+    pub rollout: &'a RolloutRecords,
+    pub jobs: &'a mut JobRecords,
+    pub data: &'a DataRecords,
+    pub network: &'a NetworkRecords,
+    pub effects: &'a mut StepEffects,
+}
+
+impl<'a> JobStep<'a> {
+    fn view(&self) -> ApplicationView<'a, '_> {
+        ApplicationView {
+            input: self.input,
+            settings: self.settings,
+            state: self.state,
+            rollout: self.rollout,
+            jobs: self.jobs,
+            data: self.data,
+            network: self.network,
+        }
+    }
+
+    pub(super) fn step(&mut self) -> Changes {
         let mut changes = Changes::default();
         if !self.data.is_suspended() {
             self.run_scheduled_commands(&mut changes);
@@ -124,7 +156,7 @@ impl ReleaseMachine<'_> {
         changes
     }
 
-    pub(super) fn change_jobs(&mut self, change: JobChange) {
+    pub(super) fn change(&mut self, change: JobChange) {
         let jobs = &mut self.jobs;
         let release_runs = jobs
             .runs
@@ -163,7 +195,7 @@ impl ReleaseMachine<'_> {
         }
     }
 
-    pub(super) fn finish_job_step(&mut self) {
+    pub(super) fn finish(&mut self) {
         self.jobs.runs.retain(|name, _| self.rollout.has_process(name));
         self.jobs
             .succeeded

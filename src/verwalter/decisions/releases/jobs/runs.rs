@@ -13,10 +13,10 @@ use sys::time::UnixTime;
 use verwalter_model::application::input::ReportedJobRun;
 use verwalter_model::application::status::ApplicationJobState;
 
-use super::{JobChange, RunSelection};
+use super::{JobChange, JobStep, RunSelection};
 use crate::releases::data::DataChange;
 use crate::releases::input::ObservedNode;
-use crate::releases::{Changes, ReleaseMachine, period_start};
+use crate::releases::{ApplicationView, Changes, period_start};
 
 /// A run is lost if its node is up but has not reported it for this long.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(45);
@@ -110,7 +110,7 @@ impl JobRun {
     }
 }
 
-impl ReleaseMachine<'_> {
+impl ApplicationView<'_, '_> {
     /// Chooses a node that has the release's images for a new run. Returns `false` if there is no such node.
     pub fn request_run(
         &self,
@@ -119,7 +119,7 @@ impl ReleaseMachine<'_> {
         version: &str,
         changes: &mut Changes,
     ) -> bool {
-        let host = if process.has_volume || self.is_copy() {
+        let host = if process.has_volume || self.settings.copy_of.is_some() {
             changes.data.push(DataChange::Claim(name.into()));
             self.data_node().ok().filter(|host| self.can_run(host, version))
         } else {
@@ -137,8 +137,8 @@ impl ReleaseMachine<'_> {
             } else {
                 scheduled_run_name(name)
             },
-            revision: self.now.as_millis().to_string(),
-            since: self.now,
+            revision: self.input.now.as_millis().to_string(),
+            since: self.input.now,
             ..JobRun::default()
         };
         changes.jobs.push(JobChange::Announce {
@@ -147,8 +147,10 @@ impl ReleaseMachine<'_> {
         });
         true
     }
+}
 
-    pub fn observe_jobs(&mut self) {
+impl JobStep<'_> {
+    pub fn observe(&mut self) {
         let mut runs = std::mem::take(&mut self.jobs.runs);
         for (name, run) in runs.iter_mut().filter(|(_, run)| run.is_busy()) {
             self.observe_run(name, run);
@@ -227,7 +229,7 @@ impl ReleaseMachine<'_> {
             let since = *run
                 .missing_since
                 .insert(period_start(run.missing_since, self.now));
-            if self.has_elapsed(since, REPORT_TIMEOUT) {
+            if self.clock.has_elapsed(since, REPORT_TIMEOUT) {
                 let state = if run.has_started {
                     ApplicationJobState::Interrupted
                 } else {
@@ -247,7 +249,10 @@ impl ReleaseMachine<'_> {
             .release(&run.version)
             .get(name)
             .and_then(|job| job.spec.timeout_secs);
-        if limit.is_some_and(|secs| self.has_elapsed(run.since, Duration::from_secs(secs.into()))) {
+        if limit.is_some_and(|secs| {
+            self.clock
+                .has_elapsed(run.since, Duration::from_secs(secs.into()))
+        }) {
             self.stop_run(name, run, StopReason::TimedOut);
         }
     }

@@ -8,7 +8,8 @@ use serde_derive::{Deserialize, Serialize};
 use sys::time::UnixTime;
 use verwalter_model::application::status::ApplicationProblemSeverity;
 
-use crate::releases::{Changes, ReleaseMachine};
+use super::JobStep;
+use crate::releases::Changes;
 
 /// If the clock goes back by up to this much, no run is repeated. After a larger jump, the earlier time counts as
 /// wrong, because waiting for it could suspend a command for days.
@@ -27,7 +28,7 @@ pub struct CommandTimer {
     pub next_run_at: UnixTime,
 }
 
-impl ReleaseMachine<'_> {
+impl JobStep<'_> {
     pub(super) fn run_scheduled_commands(&mut self, changes: &mut Changes) {
         let mut previous = std::mem::take(&mut self.jobs.timers);
         let commands = self
@@ -35,11 +36,11 @@ impl ReleaseMachine<'_> {
             .release(self.state.running())
             .iter()
             .filter(|(_, process)| process.spec.kind == ReleaseProcessKind::Command);
-        let commands = commands.filter_map(|(name, process)| {
-            Some((process.spec.schedule.clone()?, name.clone(), process.spec.clone()))
-        });
-        for (schedule, name, command) in Vec::from_iter(commands) {
-            let timer = previous.remove(&name).filter(|timer| {
+        for (name, command) in commands.map(|(name, process)| (name, &process.spec)) {
+            let Some(schedule) = command.schedule.clone() else {
+                continue;
+            };
+            let timer = previous.remove(name).filter(|timer| {
                 timer.schedule == schedule
                     && timer.time_zone == command.time_zone
                     && timer.handled_until <= self.now + MAX_CLOCK_SKEW
@@ -50,10 +51,10 @@ impl ReleaseMachine<'_> {
                 handled_until: self.now,
                 next_run_at: self.now,
             });
-            if let Err(problem) = self.advance_timer(&name, &command, &mut timer, changes) {
-                self.effects.warn(Some(&name), problem);
+            if let Err(problem) = self.advance_timer(name, command, &mut timer, changes) {
+                self.effects.warn(Some(name), problem);
             }
-            self.jobs.timers.insert(name, timer);
+            self.jobs.timers.insert(name.clone(), timer);
         }
     }
 
@@ -95,7 +96,7 @@ impl ReleaseMachine<'_> {
         } else {
             schedule.next_after(self.now)
         };
-        self.effects.wake_at(timer.next_run_at);
+        self.clock.wake_at(timer.next_run_at);
         if due_at > self.now {
             return Ok(());
         }
@@ -104,13 +105,16 @@ impl ReleaseMachine<'_> {
                 "the previous run has not ended on {}; to stop it, run `vagga cancel --on {} {name}`",
                 run.node, self.input.name
             )
-        } else if self.request_run(name, command, self.state.running(), changes) {
+        } else if self
+            .view()
+            .request_run(name, command, self.state.running(), changes)
+        {
             timer.handled_until = self.now;
             return Ok(());
         } else {
             "no node can run it; see `verwalter nodes`".into()
         };
-        if self.has_elapsed(due_at, OVERDUE_AFTER) {
+        if self.clock.has_elapsed(due_at, OVERDUE_AFTER) {
             return Err(format!("a scheduled run is overdue, because {obstacle}"));
         }
         Ok(())

@@ -4,12 +4,12 @@ use std::net::Ipv4Addr;
 
 use common::application::replicas::is_replica_name;
 
-use crate::releases::ReleaseMachine;
+use super::NetworkStep;
 
 const FIRST_BYTE: u8 = 2;
 const LAST_BYTE: u8 = 254;
 
-impl ReleaseMachine<'_> {
+impl NetworkStep<'_> {
     /// Returns a function from the last byte to an address of the node with this number.
     fn subnet(&self, node_number: u8) -> Result<impl Fn(u8) -> Ipv4Addr + use<>, String> {
         let network = &self.settings.network;
@@ -23,7 +23,7 @@ impl ReleaseMachine<'_> {
     }
 
     /// Containers copy the hosts file at their start, so a removed service keeps its address while others are free.
-    pub(super) fn service_address(&mut self, name: &str) -> Result<Ipv4Addr, String> {
+    pub(super) fn allocate_service_address(&mut self, name: &str) -> Result<Ipv4Addr, String> {
         let address = self.subnet(0)?;
         let (numbers, releases) = (&mut self.network.service_numbers, self.rollout.releases());
         if let Some(byte) = numbers.get(name) {
@@ -45,7 +45,7 @@ impl ReleaseMachine<'_> {
 
     /// `key` is a process name, optionally followed by a colon and a purpose. Its list of addresses only grows, so
     /// an instance keeps its address.
-    pub(super) fn node_addresses(
+    pub(super) fn allocate_addresses(
         &mut self,
         host: &str,
         key: &str,

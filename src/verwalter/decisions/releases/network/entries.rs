@@ -7,8 +7,8 @@ use common::lithos_config::ConfiguredProcessKind;
 
 use verwalter_model::application::status::ApplicationJobState;
 
-use super::isolation;
-use crate::releases::ReleaseMachine;
+use super::{NetworkStep, isolation};
+use crate::releases::ApplicationView;
 use crate::releases::jobs::RunCleanup;
 use crate::releases::output::{NodeRole, PlacedService};
 use crate::releases::process::ScheduledProcess;
@@ -18,7 +18,58 @@ const COMMAND_ADDRESSES: u32 = 8;
 /// The same for each combination of networks. A node has only 253 addresses.
 const ISOLATED_COMMAND_ADDRESSES: u32 = 4;
 
-impl ReleaseMachine<'_> {
+impl<'r> ApplicationView<'_, 'r> {
+    /// A node that lacks an image of its new release keeps the previous one.
+    pub fn node_version(&self, host: &str) -> Option<String> {
+        let wanted = self.state.version_for(host);
+        if !wanted.is_empty() && self.has_images(host, wanted) {
+            return Some(wanted.into());
+        }
+        self.input
+            .previous
+            .roles
+            .get(host)?
+            .version
+            .clone()
+            .filter(|version| self.rollout.releases().contains_key(version))
+    }
+
+    /// Returns the definition with which a service runs on a node that has the release `version`.
+    fn service_definition(&self, host: &str, version: &str, name: &str) -> Option<&'r ScheduledProcess> {
+        let (state, records, previous) = (self.state, self.rollout, self.input.previous_entry(host, name));
+        if let Some(early) = records
+            .service(state.candidate(), name)
+            .filter(|_| records.starts_early(name))
+        {
+            let has_started = previous.is_some_and(|entry| entry.image == early.spec.image);
+            return (has_started || self.has_images(host, state.candidate())).then_some(early);
+        }
+        let version = state.version_of_service(version, name);
+        // A removed service keeps running until the rollout ends, because the nodes with the old release may use it.
+        // If a superseded release has already replaced it, it does not start again.
+        let removed = || {
+            let entry = previous.filter(|_| !version.is_empty())?;
+            records
+                .service(state.running(), name)
+                .filter(|service| service.spec.image == entry.image)
+        };
+        records.service(version, name).or_else(removed)
+    }
+
+    /// Returns a data store that would get another image on `host`, whose release differs from that of the data node.
+    pub fn data_store_with_other_image(&self, host: &str) -> Option<&'r String> {
+        let source = self.input.previous.roles.get(&self.data.node()?.host)?;
+        let version = self.node_version(host).unwrap_or_default();
+        let (name, _) = source.entries.iter().find(|(name, entry)| {
+            let definition = self.service_definition(host, &version, name);
+            self.is_data_store(self.rollout.release(&version), name)
+                && definition.is_some_and(|service| service.spec.image != entry.image)
+        })?;
+        Some(name)
+    }
+}
+
+impl NetworkStep<'_> {
     /// A role may be empty, because lithos needs a processes file for every sandbox.
     pub fn build_roles(&mut self) -> Result<BTreeMap<String, NodeRole>, String> {
         let mut roles = BTreeMap::new();
@@ -33,7 +84,7 @@ impl ReleaseMachine<'_> {
                 ))
             });
             let mut role = NodeRole {
-                version: self.node_version(&host),
+                version: self.view().node_version(&host),
                 daemons: daemons.collect(),
                 ..NodeRole::default()
             };
@@ -58,9 +109,9 @@ impl ReleaseMachine<'_> {
             role.stopped_images = stopped
                 .map(|(name, process)| (name.clone(), process.spec.image.clone()))
                 .collect();
-            role.data = self.data_assignment(&host);
+            role.data = self.view().data_assignment(&host);
             role.waits_at_boot =
-                self.is_data_fenced() && self.input.members.len() > 1 && !role.entries.is_empty();
+                self.data.is_fenced() && self.input.members.len() > 1 && !role.entries.is_empty();
             role.machine_id = self
                 .network
                 .connected
@@ -72,43 +123,6 @@ impl ReleaseMachine<'_> {
         }
         self.finish_replica_entries(&mut roles);
         Ok(roles)
-    }
-
-    /// A node that lacks an image of its new release keeps the previous one.
-    pub fn node_version(&self, host: &str) -> Option<String> {
-        let wanted = self.state.version_for(host);
-        if !wanted.is_empty() && self.has_images(host, wanted) {
-            return Some(wanted.into());
-        }
-        self.input
-            .previous
-            .roles
-            .get(host)?
-            .version
-            .clone()
-            .filter(|version| self.rollout.releases().contains_key(version))
-    }
-
-    /// Returns the definition with which a service runs on a node that has the release `version`.
-    fn service_definition(&self, host: &str, version: &str, name: &str) -> Option<&ScheduledProcess> {
-        let (state, records, previous) = (&self.state, &self.rollout, self.input.previous_entry(host, name));
-        if let Some(early) = records
-            .service(state.candidate(), name)
-            .filter(|_| records.starts_early(name))
-        {
-            let has_started = previous.is_some_and(|entry| entry.image == early.spec.image);
-            return (has_started || self.has_images(host, state.candidate())).then_some(early);
-        }
-        let version = state.version_of_service(version, name);
-        // A removed service keeps running until the rollout ends, because the nodes with the old release may use it.
-        // If a superseded release has already replaced it, it does not start again.
-        let removed = || {
-            let entry = previous.filter(|_| !version.is_empty())?;
-            records
-                .service(state.running(), name)
-                .filter(|service| service.spec.image == entry.image)
-        };
-        records.service(version, name).or_else(removed)
     }
 
     /// Returns the release from which `service_definition` takes a service.
@@ -123,28 +137,16 @@ impl ReleaseMachine<'_> {
         }
     }
 
-    /// Returns a data store that would get another image on `host`, whose release differs from that of the data node.
-    pub fn data_store_with_other_image(&self, host: &str) -> Option<&String> {
-        let source = self.input.previous.roles.get(&self.data.node()?.host)?;
-        let version = self.node_version(host).unwrap_or_default();
-        let (name, _) = source.entries.iter().find(|(name, entry)| {
-            let definition = self.service_definition(host, &version, name);
-            self.is_data_store(self.rollout.release(&version), name)
-                && definition.is_some_and(|service| service.spec.image != entry.image)
-        })?;
-        Some(name)
-    }
-
     /// Returns whether a service of a newer release takes over a volume of `name`, as after a rename. Two services may
     /// write to one volume only if a single release declares both. lithos starts the successor after the old one exits.
     fn is_displaced(&self, host: &str, version: &str, name: &str) -> bool {
-        let records = &self.rollout;
+        let records = self.rollout;
         let rank = |name: &str| match records.service(version, name) {
             _ if records.starts_early(name) => 2,
             Some(_) => 1,
             None => 0,
         };
-        let Some(service) = self.service_definition(host, version, name) else {
+        let Some(service) = self.view().service_definition(host, version, name) else {
             return false;
         };
         let mut newer = self
@@ -159,7 +161,7 @@ impl ReleaseMachine<'_> {
                     .zip(records.service(version, other));
                 pair.is_some_and(|(first, second)| first.spec.writes_same_volume(&second.spec))
             };
-            let successor = self.service_definition(host, version, other);
+            let successor = self.view().service_definition(host, version, other);
             successor.is_some_and(|successor| successor.spec.writes_same_volume(&service.spec))
                 && ![self.state.running(), version, self.state.candidate()]
                     .into_iter()
@@ -174,7 +176,7 @@ impl ReleaseMachine<'_> {
         for (name, daemon) in &mut role.daemons {
             let version = &self.state.version_of_service(version, name).to_owned();
             let previous = self.input.previous_entry(host, name);
-            let Some(service) = self.service_definition(host, version, name) else {
+            let Some(service) = self.view().service_definition(host, version, name) else {
                 if let Some(entry) = previous.filter(|_| self.rollout.starts_early(name)) {
                     role.entries.insert(name.clone(), entry.clone());
                 }
@@ -199,15 +201,15 @@ impl ReleaseMachine<'_> {
                     .is_some_and(|old| service.spec.has_other_storage_than(&old.spec));
             entry.stops_first |= fills_volume || adds_volume_to(self.state.running());
             let gets_requests =
-                self.is_public(name, service) && (service.spec.is_web || service.spec.port.is_some());
+                self.view().is_public(name, service) && (service.spec.is_web || service.spec.port.is_some());
             if (service.spec.starts_first || gets_requests) && !service.spec.once {
                 (entry.surge, entry.drains) = (!entry.stops_first, entry.stops_first);
                 entry.keeps_surge = entry.surge && service.may_renumber;
             }
             // A restart would interrupt the recovery of a data store.
             entry.restarts_unhealthy = service.spec.on_unhealthy == Some(UnhealthyAction::Restart)
-                && !self.is_data_store(self.rollout.release(version), name);
-            entry.start_check = self.start_check(version, name, service, entry.surge);
+                && !self.view().is_data_store(self.rollout.release(version), name);
+            entry.start_check = self.view().start_check(version, name, service, entry.surge);
             // The files of a copy are replaceable.
             let traits = service
                 .spec
@@ -226,12 +228,13 @@ impl ReleaseMachine<'_> {
             });
             entry.instances = if is_single_writer { 1 } else { daemon.instances };
             if entry.awaits_exits
-                || self.is_paused(service)
-                || self.blocks_checkout(node_version, name, service)
+                || self.view().is_paused(service)
+                || self.view().blocks_checkout(node_version, name, service)
             {
                 entry.instances = 0;
             }
-            entry.addresses = self.node_addresses(host, name, daemon.instances + u32::from(entry.surge))?;
+            entry.addresses =
+                self.allocate_addresses(host, name, daemon.instances + u32::from(entry.surge))?;
             daemon.image = Some(entry.image.clone());
             role.entries.insert(name.clone(), entry);
         }
@@ -239,7 +242,8 @@ impl ReleaseMachine<'_> {
     }
 
     fn add_commands(&mut self, host: &str, version: &str, role: &mut NodeRole) -> Result<(), String> {
-        let has_data = !self.data.is_suspended() && self.data_node().is_ok_and(|data_node| data_node == host);
+        let has_data =
+            !self.data.is_suspended() && self.view().data_node().is_ok_and(|data_node| data_node == host);
         let is_drained = self.input.nodes.get(host).is_some_and(|node| node.is_drained);
         let release = self.rollout.release(version);
         let commands = release.iter().filter(|(name, process)| {
@@ -261,7 +265,7 @@ impl ReleaseMachine<'_> {
                 ISOLATED_COMMAND_ADDRESSES
             };
             entry.release = Some(version.into());
-            entry.addresses = self.node_addresses(host, &format!("{owner}:commands"), count)?;
+            entry.addresses = self.allocate_addresses(host, &format!("{owner}:commands"), count)?;
             role.entries.insert(entry.process.clone(), entry);
         }
         Ok(())
@@ -288,7 +292,7 @@ impl ReleaseMachine<'_> {
                 let mut entry = job.entry(&name, ConfiguredProcessKind::Job);
                 entry.revision = Some(run.revision);
                 entry.release = Some(run.version);
-                entry.addresses = self.node_addresses(host, &format!("{name}:job"), 1)?;
+                entry.addresses = self.allocate_addresses(host, &format!("{name}:job"), 1)?;
                 // A waiting run only reserves its address, so that every leader builds the same entry.
                 if run.state == ApplicationJobState::Running {
                     role.entries.insert(run.entry, entry);

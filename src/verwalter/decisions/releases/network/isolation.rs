@@ -6,15 +6,33 @@ use common::application::process::are_separated;
 use common::application::replicas::is_replica_name;
 use verwalter_model::application::variables::{ApplicationNetwork, IsolationRule, NetworkService};
 
-use crate::releases::ReleaseMachine;
+use super::{NetworkRecords, NetworkStep};
 use crate::releases::process::{ScheduledProcess, ScheduledRelease};
 use crate::releases::rollout::Phase;
 
-impl ReleaseMachine<'_> {
+impl NetworkRecords {
+    /// Returns the sources that cannot reach a service, and therefore do not resolve its names, by service.
+    pub fn hidden_services(&self, network: &ApplicationNetwork) -> BTreeMap<String, BTreeSet<u8>> {
+        let slots = &self.slots;
+        let sources_of = |name: &String| {
+            let of_replica = || slots.iter().find(|(service, _)| is_replica_name(name, service));
+            let byte = slots.get_key_value(name).or_else(of_replica)?.1.first()?;
+            let rules = network
+                .isolation
+                .iter()
+                .filter(|rule| rule.unreachable.contains(byte));
+            let sources = BTreeSet::from_iter(rules.flat_map(|rule| &rule.sources).copied());
+            (!sources.is_empty()).then(|| (name.clone(), sources))
+        };
+        network.services.keys().filter_map(sources_of).collect()
+    }
+}
+
+impl NetworkStep<'_> {
     /// Returns the rules for the addresses that are allocated so far. While several releases are in use, a connection
     /// is allowed if one of them allows it. A failed candidate decides only about the processes that the others lack.
     pub(super) fn isolation_rules(&self) -> Vec<IsolationRule> {
-        let (state, records) = (&self.state, &self.rollout);
+        let (state, records) = (self.state, self.rollout);
         let is_preparing = matches!(state.phase(), Phase::Preparing { .. });
         let mut versions = vec![&**state.running(), state.target()];
         versions.extend(is_preparing.then_some(&**state.candidate()));
@@ -56,22 +74,6 @@ impl ReleaseMachine<'_> {
                 is_internal,
             });
         rules.collect()
-    }
-
-    /// Returns the sources that cannot reach a service, and therefore do not resolve its names, by service.
-    pub fn hidden_services(&self, network: &ApplicationNetwork) -> BTreeMap<String, BTreeSet<u8>> {
-        let slots = &self.network.slots;
-        let sources_of = |name: &String| {
-            let of_replica = || slots.iter().find(|(service, _)| is_replica_name(name, service));
-            let byte = slots.get_key_value(name).or_else(of_replica)?.1.first()?;
-            let rules = network
-                .isolation
-                .iter()
-                .filter(|rule| rule.unreachable.contains(byte));
-            let sources = BTreeSet::from_iter(rules.flat_map(|rule| &rule.sources).copied());
-            (!sources.is_empty()).then(|| (name.clone(), sources))
-        };
-        network.services.keys().filter_map(sources_of).collect()
     }
 
     /// Returns the nodes that were unreachable when they lost the only instance of the worker `name`, until they report

@@ -11,11 +11,17 @@ use std::collections::BTreeMap;
 
 use serde_derive::{Deserialize, Serialize};
 use sys::time::UnixTime;
+use verwalter_model::application::input::ApplicationSettings;
 
 use self::placement::{ServicePlacement, ServicePlacer, VacatedNode};
 use self::replica_updates::ReplicaRestart;
 pub use self::services::domain_service;
-use crate::releases::{Changes, ReleaseMachine};
+use crate::releases::data::DataRecords;
+use crate::releases::input::StepInput;
+use crate::releases::jobs::JobRecords;
+use crate::releases::output::StepEffects;
+use crate::releases::rollout::{ReleaseState, RolloutRecords};
+use crate::releases::{ApplicationView, Changes, StepClock};
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -76,8 +82,34 @@ impl NetworkRecords {
     }
 }
 
-impl ReleaseMachine<'_> {
-    pub(super) fn observe_network(&mut self) {
+/// Changes the nodes and addresses, and only reads the records of the other owners.
+pub(super) struct NetworkStep<'a> {
+    pub input: &'a StepInput,
+    pub settings: &'a ApplicationSettings,
+    pub now: UnixTime,
+    pub clock: &'a StepClock,
+    pub state: &'a ReleaseState,
+    pub rollout: &'a RolloutRecords,
+    pub jobs: &'a JobRecords,
+    pub data: &'a DataRecords,
+    pub network: &'a mut NetworkRecords,
+    pub effects: &'a mut StepEffects,
+}
+
+impl<'a> NetworkStep<'a> {
+    fn view(&self) -> ApplicationView<'a, '_> {
+        ApplicationView {
+            input: self.input,
+            settings: self.settings,
+            state: self.state,
+            rollout: self.rollout,
+            jobs: self.jobs,
+            data: self.data,
+            network: self.network,
+        }
+    }
+
+    pub(super) fn observe(&mut self) {
         let (input, connected) = (self.input, &mut self.network.connected);
         for (host, node) in input.nodes.iter().filter(|(_, node)| node.is_up) {
             let member = input.members.get(host);
@@ -103,7 +135,7 @@ impl ReleaseMachine<'_> {
         }
     }
 
-    pub(super) fn step_network(&mut self, placer: ServicePlacer<'_>) -> Changes {
+    pub(super) fn step(&mut self, placer: ServicePlacer<'_>) -> Changes {
         self.network.placements.clear();
         self.release_unused_addresses();
         self.observe_replica_restarts();

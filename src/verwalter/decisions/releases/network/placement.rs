@@ -7,10 +7,11 @@ use std::time::Duration;
 use serde_derive::{Deserialize, Serialize};
 use sys::time::UnixTime;
 
+use super::{NetworkRecords, NetworkStep};
+use crate::releases::Changes;
 use crate::releases::data::DataChange;
 use crate::releases::output::NodeRole;
 use crate::releases::rollout::Phase;
-use crate::releases::{Changes, ReleaseMachine};
 
 /// A node that has returned must stay up for this long before it gets instances back.
 const RETURN_DELAY: Duration = Duration::from_secs(60);
@@ -52,7 +53,20 @@ pub enum VacatedNode {
     UsableSince(UnixTime),
 }
 
-impl ReleaseMachine<'_> {
+impl NetworkRecords {
+    pub fn is_placed(&self, service: &str, host: &str) -> bool {
+        self.placements
+            .get(service)
+            .is_some_and(|placement| placement.placed.contains_key(host))
+    }
+
+    pub fn placed_node_count(&self, service: &str) -> usize {
+        let placement = self.placements.get(service);
+        placement.map_or(0, |placement| placement.placed.len())
+    }
+}
+
+impl NetworkStep<'_> {
     pub(super) fn place_services(&mut self, placer: ServicePlacer<'_>) -> Changes {
         let mut changes = Changes::default();
         let base = if self.state.running().is_empty() {
@@ -71,7 +85,7 @@ impl ReleaseMachine<'_> {
             // The first release has to wait for the data node's images anyway.
             let is_awaited = self.state.running().is_empty() && data_node.as_ref() == Some(*host);
             self.network.connected.contains_key(*host)
-                && (is_in_use || is_awaited || self.has_images(host, base))
+                && (is_in_use || is_awaited || self.view().has_images(host, base))
         });
         let hosts = Vec::from_iter(hosts.cloned());
         let has_node_returned = self.track_vacated_nodes(&hosts);
@@ -80,7 +94,7 @@ impl ReleaseMachine<'_> {
         // Services with volumes reserve their memory first, because no other node can run them.
         requests.sort_by_key(|(_, request)| !request.has_volume);
         for (name, mut request) in requests {
-            if self.is_replicated_service(&name) {
+            if self.view().is_replicated_service(&name) {
                 self.pin_to_replica_nodes(&mut request, &mut changes);
             } else if !request.has_volume {
                 // Moving a single instance would discard what it holds in memory, such as a queue.
@@ -95,6 +109,7 @@ impl ReleaseMachine<'_> {
             } else {
                 changes.data.push(DataChange::Claim(name.clone()));
                 let Some(host) = self
+                    .view()
                     .data_node()
                     .ok()
                     .filter(|host| self.network.is_connected(host))
@@ -108,25 +123,13 @@ impl ReleaseMachine<'_> {
         changes
     }
 
-    pub fn is_placed(&self, service: &str, host: &str) -> bool {
-        self.network
-            .placements
-            .get(service)
-            .is_some_and(|placement| placement.placed.contains_key(host))
-    }
-
-    pub fn placed_node_count(&self, service: &str) -> usize {
-        let placement = self.network.placements.get(service);
-        placement.map_or(0, |placement| placement.placed.len())
-    }
-
     /// Returns the data node if a service of the release `version` depends on it.
     fn data_node_in_use(&self, version: &str) -> Option<String> {
         let mut services = self.rollout.services(version);
         if !services.any(|(_, service)| service.spec.has_volume && !service.spec.is_replicated) {
             return None;
         }
-        self.data_node().ok().cloned()
+        self.view().data_node().ok().cloned()
     }
 
     /// Returns the services that the data node ran before its outage, up to the step in which it takes them back.
@@ -161,7 +164,7 @@ impl ReleaseMachine<'_> {
                 VacatedNode::Away => VacatedNode::UsableSince(self.now),
                 VacatedNode::UsableSince(since) => VacatedNode::UsableSince(since.min(self.now)),
             };
-            if matches!(node, VacatedNode::UsableSince(since) if self.has_elapsed(since, RETURN_DELAY) && is_settled)
+            if matches!(node, VacatedNode::UsableSince(since) if self.clock.has_elapsed(since, RETURN_DELAY) && is_settled)
             {
                 has_returned |= !self.has_every_spread_service(&host);
             } else {
@@ -180,7 +183,7 @@ impl ReleaseMachine<'_> {
 
     /// During a rollout, a service gets the larger number of instances and the stricter rules of both releases.
     fn wanted_services(&self) -> BTreeMap<String, PlacementRequest> {
-        let (state, records) = (&self.state, &self.rollout);
+        let (state, records) = (self.state, self.rollout);
         let early = records
             .services(state.candidate())
             .filter(|(name, _)| records.starts_early(name));
@@ -194,7 +197,7 @@ impl ReleaseMachine<'_> {
             request.service.clone_from(name);
             request.once |= service.spec.once;
             // A copy stays on one node, and reserves no memory that production could use.
-            request.has_volume |= service.spec.has_volume || self.is_copy();
+            request.has_volume |= service.spec.has_volume || self.settings.copy_of.is_some();
             request.instances = if request.once {
                 1
             } else {
@@ -203,7 +206,7 @@ impl ReleaseMachine<'_> {
             request.memory_mib = service
                 .spec
                 .memory
-                .filter(|_| !self.is_copy())
+                .filter(|_| self.settings.copy_of.is_none())
                 .map(|bytes| bytes.div_ceil(1 << 20));
         }
         requests
@@ -231,13 +234,17 @@ impl ReleaseMachine<'_> {
     fn pin_to_replica_nodes(&mut self, request: &mut PlacementRequest, changes: &mut Changes) {
         let (input, service) = (self.input, request.service.clone());
         (request.has_volume, request.is_replicated, request.instances) = (true, true, 1);
-        for host in Vec::from_iter(self.replicas().map(|(_, host)| host.clone())) {
-            let Some(node) = input.nodes.get(&host).filter(|_| self.has_replica_volumes(&host)) else {
+        for host in Vec::from_iter(self.data.replicas().map(|(_, host)| host.clone())) {
+            let Some(node) = input
+                .nodes
+                .get(&host)
+                .filter(|_| self.view().has_replica_volumes(&host))
+            else {
                 continue;
             };
             // Backups need a recorded data node, but a problem with that record must not stop a running replica.
             if node.is_up && self.settings.data.as_ref() == Some(&host) {
-                if self.data_node().is_ok() && self.requested_data_node().is_none() {
+                if self.view().data_node().is_ok() && self.view().requested_data_node().is_none() {
                     changes.data.push(DataChange::Claim(service.clone()));
                 } else {
                     // The usual advice is `move` or `recover`, which both refuse an application with replicas.

@@ -12,77 +12,19 @@ use verwalter_model::application::variables::{
     ApplicationNetwork, NetworkService, ServiceInstancesOnNode, ServiceRollout,
 };
 
+use super::NetworkStep;
 use crate::releases::output::NodeRole;
 use crate::releases::process::ScheduledRelease;
 use crate::releases::rollout::Phase;
-use crate::releases::{ReleaseMachine, period_start};
+use crate::releases::{ApplicationView, period_start};
 
 /// A node keeps forwarding a service's address for this long after its last instance there was unscheduled.
 const FORWARDING_GRACE_PERIOD: Duration = Duration::from_secs(10);
 
-impl ReleaseMachine<'_> {
-    pub fn build_network(
-        &mut self,
-        roles: &BTreeMap<String, NodeRole>,
-    ) -> Result<ApplicationNetwork, String> {
-        let mut services = BTreeMap::new();
-        // The running release comes last, so its port takes precedence.
-        for version in [self.state.candidate(), self.state.target(), self.state.running()] {
-            for (name, process) in self
-                .rollout
-                .release(version)
-                .iter()
-                .filter(|(_, process)| process.is_active_service() || process.is_stopped)
-            {
-                let service = services.entry(name.clone()).or_insert(NetworkService {
-                    address: [0; 4].into(),
-                    port: None,
-                    stops_first: false,
-                    nodes: BTreeMap::new(),
-                    rollout: None,
-                    fenced_nodes: Default::default(),
-                });
-                service.port = process.spec.port;
-                service.stops_first |= process.spec.stops_first;
-            }
-        }
-        self.add_parent_services(&mut services);
-        let domains = self.route_domains();
-        let draining = std::mem::take(&mut self.network.draining);
-        for (name, service) in &mut services {
-            service.address = self.service_address(name)?;
-            service.stops_first |= roles
-                .values()
-                .filter_map(|role| role.entries.get(name))
-                .any(|entry| entry.stops_first);
-            service.nodes = self.service_nodes(name, roles, &draining)?;
-            service.fenced_nodes = self.fenced_nodes(name, service);
-            if !service.stops_first && domains.values().any(|public| public == name) {
-                service.rollout = self.service_rollout(name, service);
-            }
-        }
-        self.add_replica_names(&mut services)?;
-        self.report_closed_entrances(&services);
-        let proxy_ports = self.own_proxy_ports();
-        Ok(ApplicationNetwork {
-            has_own_proxy: proxy_ports.is_some(),
-            is_copy: self.is_copy(),
-            network: self.settings.network.clone(),
-            bridge: self.settings.bridge.clone(),
-            services,
-            domains,
-            ports: [self.settings.ports.clone(), proxy_ports.unwrap_or_default()].concat(),
-            withheld_ports: Vec::new(),
-            maintenance: self.settings.maintenance.clone(),
-            sites: self.settings.sites.clone(),
-            host_ports: self.settings.host_ports.clone(),
-            isolation: self.isolation_rules(),
-        })
-    }
-
+impl ApplicationView<'_, '_> {
     /// Returns the service of each alias. A name that another service takes over moves when that service is scheduled.
     pub fn service_aliases(&self) -> BTreeMap<String, String> {
-        let (state, records) = (&self.state, &self.rollout);
+        let (state, records) = (self.state, self.rollout);
         let versions = [state.candidate(), state.running(), state.target()];
         let all = versions.into_iter().flat_map(|version| records.release(version));
         let candidates = records.release(state.candidate()).iter();
@@ -119,24 +61,85 @@ impl ReleaseMachine<'_> {
             .iter()
             .any(|port| port.name() == HTTPS_PORT)
     }
+}
+
+impl NetworkStep<'_> {
+    pub fn build_network(
+        &mut self,
+        roles: &BTreeMap<String, NodeRole>,
+    ) -> Result<ApplicationNetwork, String> {
+        let mut services = BTreeMap::new();
+        // The running release comes last, so its port takes precedence.
+        for version in [self.state.candidate(), self.state.target(), self.state.running()] {
+            for (name, process) in self
+                .rollout
+                .release(version)
+                .iter()
+                .filter(|(_, process)| process.is_active_service() || process.is_stopped)
+            {
+                let service = services.entry(name.clone()).or_insert(NetworkService {
+                    address: [0; 4].into(),
+                    port: None,
+                    stops_first: false,
+                    nodes: BTreeMap::new(),
+                    rollout: None,
+                    fenced_nodes: Default::default(),
+                });
+                service.port = process.spec.port;
+                service.stops_first |= process.spec.stops_first;
+            }
+        }
+        self.add_parent_services(&mut services);
+        let domains = self.route_domains();
+        let draining = std::mem::take(&mut self.network.draining);
+        for (name, service) in &mut services {
+            service.address = self.allocate_service_address(name)?;
+            service.stops_first |= roles
+                .values()
+                .filter_map(|role| role.entries.get(name))
+                .any(|entry| entry.stops_first);
+            service.nodes = self.route_service(name, roles, &draining)?;
+            service.fenced_nodes = self.fenced_nodes(name, service);
+            if !service.stops_first && domains.values().any(|public| public == name) {
+                service.rollout = self.service_rollout(name, service);
+            }
+        }
+        self.add_replica_names(&mut services)?;
+        self.report_closed_entrances(&services);
+        let proxy_ports = self.view().own_proxy_ports();
+        Ok(ApplicationNetwork {
+            has_own_proxy: proxy_ports.is_some(),
+            is_copy: self.settings.copy_of.is_some(),
+            network: self.settings.network.clone(),
+            bridge: self.settings.bridge.clone(),
+            services,
+            domains,
+            ports: [self.settings.ports.clone(), proxy_ports.unwrap_or_default()].concat(),
+            withheld_ports: Vec::new(),
+            maintenance: self.settings.maintenance.clone(),
+            sites: self.settings.sites.clone(),
+            host_ports: self.settings.host_ports.clone(),
+            isolation: self.isolation_rules(),
+        })
+    }
 
     /// Adds a service with a single instance for each replica. The nodes forward to that instance whether or not
     /// it is ready, and the address stays the same when the replica's node is replaced.
     fn add_replica_names(&mut self, services: &mut BTreeMap<String, NetworkService>) -> Result<(), String> {
         let replicated = services
             .iter()
-            .filter(|(name, _)| self.is_replicated_service(name));
+            .filter(|(name, _)| self.view().is_replicated_service(name));
         for (name, service) in
             Vec::from_iter(replicated.map(|(name, service)| (name.clone(), service.clone())))
         {
-            for number in 0..self.replica_count() {
+            for number in 0..self.view().replica_count() {
                 let (own_name, mut replica) = (replica_name(&name, number), service.clone());
-                replica.address = self.service_address(&own_name)?;
+                replica.address = self.allocate_service_address(&own_name)?;
                 replica
                     .nodes
-                    .retain(|host, _| self.replicas().any(|assigned| assigned == (number, host)));
+                    .retain(|host, _| self.data.replicas().any(|assigned| assigned == (number, host)));
                 for (host, node) in &mut replica.nodes {
-                    node.address = self.node_addresses(host, &format!("{name}:replica"), 1)?[0];
+                    node.address = self.allocate_addresses(host, &format!("{name}:replica"), 1)?[0];
                     node.weight = 1;
                 }
                 services.insert(own_name, replica);
@@ -177,8 +180,8 @@ impl ReleaseMachine<'_> {
         }
         let (name, version) = (&self.input.name, self.state.target());
         if !version.is_empty()
-            && !self.is_copy()
-            && self.settings.own_proxy == self.proxy_ports(version).is_empty()
+            && self.settings.copy_of.is_none()
+            && self.settings.own_proxy == self.view().proxy_ports(version).is_empty()
         {
             let plan = if self.settings.own_proxy {
                 "Caddy"
@@ -198,7 +201,7 @@ impl ReleaseMachine<'_> {
         }
     }
 
-    fn service_nodes(
+    fn route_service(
         &mut self,
         name: &str,
         roles: &BTreeMap<String, NodeRole>,
@@ -230,7 +233,7 @@ impl ReleaseMachine<'_> {
                 .get(name)
                 .and_then(|placement| placement.serving.get(host).copied());
             let node = ServiceInstancesOnNode {
-                address: self.node_addresses(host, &format!("{name}:forward"), 1)?[0],
+                address: self.allocate_addresses(host, &format!("{name}:forward"), 1)?[0],
                 weight: ready.min(serving).unwrap_or_default(),
                 instances: entry.addresses.clone(),
             };
@@ -245,7 +248,7 @@ impl ReleaseMachine<'_> {
             }
             let key = format!("{name}/{host}");
             let since = period_start(draining.get(&key).copied(), self.now);
-            if !self.has_elapsed(since, FORWARDING_GRACE_PERIOD) {
+            if !self.clock.has_elapsed(since, FORWARDING_GRACE_PERIOD) {
                 nodes.insert(
                     host.clone(),
                     ServiceInstancesOnNode {

@@ -2,8 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{ReleaseState, RolloutRecords};
-use crate::releases::ReleaseMachine;
+use super::{ReleaseState, RolloutRecords, RolloutStep};
 use crate::releases::output::NodeRole;
 use crate::releases::process::{ScheduledProcess, ScheduledRelease, VariableSets};
 
@@ -82,7 +81,7 @@ impl RolloutRecords {
     }
 }
 
-impl ReleaseMachine<'_> {
+impl RolloutStep<'_> {
     pub(super) fn forget_unused_releases(&mut self, roles: &BTreeMap<String, NodeRole>) {
         let (state, records) = (&self.state, &mut self.rollout);
         let mut used = BTreeSet::from_iter(roles.values().filter_map(|role| role.version.as_deref()));

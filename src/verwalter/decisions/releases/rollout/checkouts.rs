@@ -3,30 +3,14 @@
 //! lithos starts a process only when no other one pins another revision of its checkout. A job of the candidate would
 //! thus wait for the old instances, and so would a new instance for a service that the rollout updates later.
 
-use crate::releases::ReleaseMachine;
+use super::RolloutStep;
+use crate::releases::ApplicationView;
 use crate::releases::process::ScheduledProcess;
 
-impl ReleaseMachine<'_> {
-    /// Gives the checkouts of `process`, which starts before the rollout, the candidate's files.
-    pub(super) fn claim_checkouts(&mut self, process: &ScheduledProcess) {
-        let claimed = &mut self.rollout.claimed_checkouts;
-        claimed.extend(process.spec.checkouts.clone());
-    }
-
-    /// Passes the claims of a superseded candidate on to the prepared one.
-    pub(super) fn renew_checkout_claims(&mut self) {
-        let records = &mut self.rollout;
-        let claimed = std::mem::take(&mut records.claimed_checkouts);
-        let processes = records.release(&self.state.candidate).values();
-        let revisions = processes.flat_map(|process| process.spec.checkouts.clone());
-        records.claimed_checkouts = revisions
-            .filter(|(volume, _)| claimed.contains_key(volume))
-            .collect();
-    }
-
+impl ApplicationView<'_, '_> {
     /// Returns whether the definition `service` of `name` must not run on a node that has the release `version`.
     pub fn blocks_checkout(&self, version: &str, name: &str, service: &ScheduledProcess) -> bool {
-        let records = &self.rollout;
+        let records = self.rollout;
         let own = &service.spec.checkouts;
         // A new checkout receives the files of the service's old instances before a job uses it.
         let successor = records.service(&self.state.candidate, name);
@@ -45,5 +29,24 @@ impl ReleaseMachine<'_> {
                 !records.claimed_checkouts.contains_key(volume)
                     && own.get(volume).is_some_and(|own| own != revision)
             })
+    }
+}
+
+impl RolloutStep<'_> {
+    /// Gives the checkouts of `process`, which starts before the rollout, the candidate's files.
+    pub(super) fn claim_checkouts(&mut self, process: &ScheduledProcess) {
+        let claimed = &mut self.rollout.claimed_checkouts;
+        claimed.extend(process.spec.checkouts.clone());
+    }
+
+    /// Passes the claims of a superseded candidate on to the prepared one.
+    pub(super) fn renew_checkout_claims(&mut self) {
+        let records = &mut self.rollout;
+        let claimed = std::mem::take(&mut records.claimed_checkouts);
+        let processes = records.release(&self.state.candidate).values();
+        let revisions = processes.flat_map(|process| process.spec.checkouts.clone());
+        records.claimed_checkouts = revisions
+            .filter(|(volume, _)| claimed.contains_key(volume))
+            .collect();
     }
 }

@@ -13,8 +13,9 @@ use sys::time::UnixTime;
 use verwalter_model::application::data::DataRelease;
 use verwalter_model::application::status::STABILITY_PERIOD;
 
+use super::RolloutStep;
 use crate::releases::process::{ScheduledProcess, ScheduledRelease};
-use crate::releases::{ReleaseMachine, period_start};
+use crate::releases::{ApplicationView, period_start};
 
 /// The image with which a service on the data node is ready, or has been stable.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -80,64 +81,11 @@ pub fn keep_data_store(
     }
 }
 
-impl ReleaseMachine<'_> {
-    pub(super) fn record_ready_images(&mut self) {
-        let data = self.data.node();
-        let Some((host, role)) = data.and_then(|data| self.input.previous.roles.get_key_value(&data.host))
-        else {
-            return;
-        };
-        let is_applied = self.input.node_if_up(host).is_some_and(|node| node.is_applied);
-        let mut previous = std::mem::take(&mut self.rollout.ready_images);
-        for (name, entry) in role
-            .entries
-            .iter()
-            .filter(|(name, _)| role.daemons.contains_key(*name))
-        {
-            let is_ready = self
-                .input
-                .instance_counts(host, name)
-                .is_some_and(|counts| counts.ready > 0);
-            let record = match previous.remove(name).filter(|record| record.image == entry.image) {
-                Some(record) if record.was_stable => record,
-                record if is_ready && (is_applied || record.is_some()) => {
-                    let since = period_start(record.map(|record| record.since), self.now);
-                    ReadyImage {
-                        image: entry.image.clone(),
-                        since,
-                        was_stable: self.has_elapsed(since, STABILITY_PERIOD),
-                    }
-                }
-                _ => continue,
-            };
-            if record.was_stable {
-                self.record_stable_data_store(name, &entry.image);
-            }
-            self.rollout.ready_images.insert(name.clone(), record);
-        }
-    }
-
-    fn record_stable_data_store(&mut self, name: &str, image: &str) {
-        let version = self.scheduled_version(name).to_owned();
-        let release = self.rollout.release(&version);
-        let store = release.get(name).filter(|store| store.spec.image == image);
-        let Some(store) = store.filter(|_| self.is_data_store(release, name)) else {
-            return;
-        };
-        let selected = release
-            .iter()
-            .filter(|(other, process)| *other == name || is_companion(process, store));
-        let processes = selected
-            .map(|(name, process)| (name.clone(), process.clone()))
-            .collect();
-        let stable = StableDataStore { version, processes };
-        self.rollout.stable_data_stores.insert(name.into(), stable);
-    }
-
+impl<'r> ApplicationView<'_, 'r> {
     /// Returns whether a service is in a crash loop, and has never been stable with its image. One that runs without
     /// becoming ready may have upgraded its files.
     fn has_broken_image(&self, name: &str) -> bool {
-        let counts = self.cluster_counts(name);
+        let counts = self.input.cluster_counts(name);
         counts.ready == 0 && counts.failing > counts.unready && !self.rollout.ready_images.contains_key(name)
     }
 
@@ -147,7 +95,7 @@ impl ReleaseMachine<'_> {
     }
 
     /// Returns the release whose definition of a data store was scheduled last.
-    fn scheduled_version(&self, name: &str) -> &str {
+    fn scheduled_version(&self, name: &str) -> &'r str {
         let running = self.rollout.service(&self.state.running, name);
         if running.is_some_and(|service| self.has_replica_with_image(name, &service.spec.image)) {
             return &self.state.running;
@@ -199,51 +147,6 @@ impl ReleaseMachine<'_> {
         }
     }
 
-    /// Protects the data stores on a new data node, which a rollout may have reached later than the former one.
-    pub(super) fn keep_data_stores_on(&mut self, host: &str) {
-        let version = self.node_version(host).unwrap_or(self.state.running.clone());
-        let rollout = self.state.rollout.as_ref();
-        if rollout.is_none_or(|rollout| rollout.to != version) {
-            self.keep_data_stores_of(version);
-        }
-    }
-
-    /// Protects the data stores in the releases that the nodes run after a failure.
-    pub(super) fn keep_data_stores_in_use(&mut self) {
-        let mut versions = vec![self.state.running.clone()];
-        if let Some(rollout) = &self.state.rollout {
-            if !self.rollout.early_services.is_empty() {
-                versions.extend(rollout.superseded_nodes.values().map(|node| node.version.clone()));
-                versions.push(rollout.to.clone());
-            } else if !self.is_abandoned(&rollout.to) {
-                // An earlier rollout continues, so no service returns to the running release.
-                return;
-            }
-        }
-        for version in versions {
-            self.keep_data_stores_of(version);
-        }
-    }
-
-    /// A data store that is failing when a rollback begins may recover before the rollback reaches its node.
-    pub fn keep_recovered_data_stores(&mut self) {
-        if let Some(version) = self
-            .rollout
-            .restored_release
-            .clone()
-            .filter(|version| *version != self.state.running && version == self.state.target())
-        {
-            self.keep_data_stores_of(version);
-        }
-    }
-
-    fn keep_data_stores_of(&mut self, version: String) {
-        if let Some(mut release) = self.rollout.releases.get(&version).cloned() {
-            self.keep_data_stores(&mut release, false);
-            self.rollout.releases.insert(version, release);
-        }
-    }
-
     /// Returns the name under which the service `name` of an earlier release is scheduled now.
     fn scheduled_name<'n>(&'n self, name: &'n str, service: &ScheduledProcess) -> &'n str {
         let is_scheduled = |name: &String| {
@@ -287,6 +190,109 @@ impl ReleaseMachine<'_> {
             if self.is_data_store(current, name) && !self.has_replica_with_image(name, &old.spec.image) {
                 keep_data_store(restored, restored_name, current, version);
             }
+        }
+    }
+}
+
+impl RolloutStep<'_> {
+    pub(super) fn record_ready_images(&mut self) {
+        let data = self.data.node();
+        let Some((host, role)) = data.and_then(|data| self.input.previous.roles.get_key_value(&data.host))
+        else {
+            return;
+        };
+        let is_applied = self.input.node_if_up(host).is_some_and(|node| node.is_applied);
+        let mut previous = std::mem::take(&mut self.rollout.ready_images);
+        for (name, entry) in role
+            .entries
+            .iter()
+            .filter(|(name, _)| role.daemons.contains_key(*name))
+        {
+            let is_ready = self
+                .input
+                .instance_counts(host, name)
+                .is_some_and(|counts| counts.ready > 0);
+            let record = match previous.remove(name).filter(|record| record.image == entry.image) {
+                Some(record) if record.was_stable => record,
+                record if is_ready && (is_applied || record.is_some()) => {
+                    let since = period_start(record.map(|record| record.since), self.now);
+                    ReadyImage {
+                        image: entry.image.clone(),
+                        since,
+                        was_stable: self.clock.has_elapsed(since, STABILITY_PERIOD),
+                    }
+                }
+                _ => continue,
+            };
+            if record.was_stable {
+                self.record_stable_data_store(name, &entry.image);
+            }
+            self.rollout.ready_images.insert(name.clone(), record);
+        }
+    }
+
+    fn record_stable_data_store(&mut self, name: &str, image: &str) {
+        let version = self.view().scheduled_version(name).to_owned();
+        let release = self.rollout.release(&version);
+        let store = release.get(name).filter(|store| store.spec.image == image);
+        let Some(store) = store.filter(|_| self.view().is_data_store(release, name)) else {
+            return;
+        };
+        let selected = release
+            .iter()
+            .filter(|(other, process)| *other == name || is_companion(process, store));
+        let processes = selected
+            .map(|(name, process)| (name.clone(), process.clone()))
+            .collect();
+        let stable = StableDataStore { version, processes };
+        self.rollout.stable_data_stores.insert(name.into(), stable);
+    }
+
+    /// Protects the data stores on a new data node, which a rollout may have reached later than the former one.
+    pub(super) fn keep_data_stores_on(&mut self, host: &str) {
+        let version = self
+            .view()
+            .node_version(host)
+            .unwrap_or(self.state.running.clone());
+        let rollout = self.state.rollout.as_ref();
+        if rollout.is_none_or(|rollout| rollout.to != version) {
+            self.keep_data_stores_of(version);
+        }
+    }
+
+    /// Protects the data stores in the releases that the nodes run after a failure.
+    pub(super) fn keep_data_stores_in_use(&mut self) {
+        let mut versions = vec![self.state.running.clone()];
+        if let Some(rollout) = &self.state.rollout {
+            if !self.rollout.early_services.is_empty() {
+                versions.extend(rollout.superseded_nodes.values().map(|node| node.version.clone()));
+                versions.push(rollout.to.clone());
+            } else if !self.is_abandoned(&rollout.to) {
+                // An earlier rollout continues, so no service returns to the running release.
+                return;
+            }
+        }
+        for version in versions {
+            self.keep_data_stores_of(version);
+        }
+    }
+
+    /// A data store that is failing when a rollback begins may recover before the rollback reaches its node.
+    pub fn keep_recovered_data_stores(&mut self) {
+        if let Some(version) = self
+            .rollout
+            .restored_release
+            .clone()
+            .filter(|version| *version != self.state.running && version == self.state.target())
+        {
+            self.keep_data_stores_of(version);
+        }
+    }
+
+    fn keep_data_stores_of(&mut self, version: String) {
+        if let Some(mut release) = self.rollout.releases.get(&version).cloned() {
+            self.view().keep_data_stores(&mut release, false);
+            self.rollout.releases.insert(version, release);
         }
     }
 }

@@ -8,10 +8,10 @@ use sys::time::UnixTime;
 use verwalter_model::application::status::{ApplicationJobState, ApplicationReleaseOutcome};
 use verwalter_model::application::verdict::FailureCause;
 
-use super::Phase;
 use super::judge::Failure;
+use super::{Phase, RolloutStep};
+use crate::releases::Changes;
 use crate::releases::jobs::{JobChange, RunSelection};
-use crate::releases::{Changes, ReleaseMachine};
 
 const MAX_STALLED_MINUTES: u32 = 30;
 const MINUTE: Duration = Duration::from_secs(60);
@@ -27,7 +27,7 @@ pub struct Stall {
     counted_until: UnixTime,
 }
 
-impl ReleaseMachine<'_> {
+impl RolloutStep<'_> {
     pub(super) fn enforce_deadline(&mut self, changes: &mut Changes) {
         let previous = self.rollout.stall.take();
         let Some((version, outcome)) = self.pending_release().filter(|_| !self.has_work_in_progress()) else {
@@ -42,9 +42,9 @@ impl ReleaseMachine<'_> {
                 counted_until: self.now,
             });
         stall.counted_until = stall.counted_until.min(self.now);
-        if self.has_elapsed(stall.counted_until, MINUTE) {
+        if self.clock.has_elapsed(stall.counted_until, MINUTE) {
             (stall.minutes, stall.counted_until) = (stall.minutes + 1, self.now);
-            self.effects.wake_at(self.now + MINUTE);
+            self.clock.wake_at(self.now + MINUTE);
         }
         if stall.minutes < MAX_STALLED_MINUTES {
             self.rollout.stall = Some(stall);
@@ -71,7 +71,7 @@ impl ReleaseMachine<'_> {
         let nodes = self.input.nodes.values().filter(|node| node.is_up);
         let mut counts = nodes.flat_map(|node| node.services.values());
         runs.any(|(name, run)| run.is_release_job(name) && run.state == ApplicationJobState::Running)
-            || self.is_taking_snapshot()
+            || self.view().is_taking_snapshot()
             || self.awaits_slow_start(&self.state.candidate)
             || self.awaits_slow_start(self.state.target())
             || self.rollout.roots.is_starting()
@@ -110,8 +110,12 @@ impl ReleaseMachine<'_> {
             .as_ref()
             .filter(|rollout| rollout.to == version);
         let obstacle = rollout.and_then(|rollout| rollout.wait_reason.clone());
-        let obstacle =
-            obstacle.or_else(|| Some(format!("it was waiting for {}", self.waiting_for.as_ref()?)));
+        let obstacle = obstacle.or_else(|| {
+            Some(format!(
+                "it was waiting for {}",
+                self.effects.waiting_for.as_ref()?
+            ))
+        });
         let cause = FailureCause::Stalled {
             minutes: MAX_STALLED_MINUTES,
             obstacle: obstacle.unwrap_or_else(|| "see `verwalter status`".into()),

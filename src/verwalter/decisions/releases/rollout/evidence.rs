@@ -6,11 +6,11 @@
 use common::daemon::page_request::{PageState, is_response};
 use verwalter_model::application::verdict::{FailingInstance, FailureCause};
 
+use super::RolloutStep;
 use super::judge::{Failure, MIN_FAILURE_DURATION, REPAIR_TIMEOUT};
 use super::trial::HomePageWaiver;
-use crate::releases::ReleaseMachine;
 
-impl ReleaseMachine<'_> {
+impl RolloutStep<'_> {
     /// Marks the `failures` of the rollout of `version` that must not cause a rollback yet.
     pub(super) fn weigh_failures(&mut self, version: &str, failures: &mut [Failure]) {
         let mut is_checking = false;
@@ -20,7 +20,7 @@ impl ReleaseMachine<'_> {
             };
             let is_slow = matches!(failure.verdict.cause, FailureCause::SlowStart { .. });
             if failure.is_regression
-                && let Some(lacks_evidence) = self.lacks_evidence(version, instance, is_slow)
+                && let Some(lacks_evidence) = self.gather_evidence(version, instance, is_slow)
             {
                 failure.lacks_evidence = lacks_evidence;
                 // The new instance needs a moment to notice a recovery.
@@ -34,7 +34,7 @@ impl ReleaseMachine<'_> {
     }
 
     /// Returns `None` if the home page has no bearing on the failure.
-    fn lacks_evidence(&mut self, version: &str, instance: &FailingInstance, is_slow: bool) -> Option<bool> {
+    fn gather_evidence(&mut self, version: &str, instance: &FailingInstance, is_slow: bool) -> Option<bool> {
         let (host, name) = (&instance.node, &instance.service);
         let counts = self.input.instance_counts(host, name)?;
         let trial = &self.rollout.trial;
@@ -43,7 +43,7 @@ impl ReleaseMachine<'_> {
             0 if !is_slow => counts.starting + counts.stopping > 0,
             _ => trial.waiver.is_none(),
         };
-        let mut routes = self.served_routes(version);
+        let mut routes = self.view().served_routes(version);
         routes.retain(|route, service| service == name && self.rollout.roots.statuses.contains_key(*route));
         let mut routes = Vec::from_iter(routes.into_keys().cloned());
         if !is_in_doubt || routes.is_empty() || trial.always_rolls_back || self.has_successor(version) {
@@ -52,7 +52,7 @@ impl ReleaseMachine<'_> {
         let (results, is_overdue) = self.request_roots(false)?;
         let status = |route: &String| results.get(route).map_or(0, |result| result.status);
         let is_pending = !is_overdue && !routes.iter().all(|route| results.contains_key(route));
-        if !self.input.previous_entry(host, name)?.surge && self.cluster_counts(name).ready == 0 {
+        if !self.input.previous_entry(host, name)?.surge && self.input.cluster_counts(name).ready == 0 {
             // The old instance had to stop, so the response is the new one's.
             self.rollout.trial.has_worked |= counts.unready > 0 && routes.iter().map(status).all(is_response);
             return Some(is_pending);
@@ -83,7 +83,7 @@ impl ReleaseMachine<'_> {
     /// Lets the release through if the home page recovers in neither release.
     fn await_recovery(&mut self, version: &str, name: &str, waiver: HomePageWaiver) {
         let since = self.rollout.roots.check_start().unwrap_or(self.now);
-        if !self.has_elapsed(since, REPAIR_TIMEOUT) {
+        if !self.clock.has_elapsed(since, REPAIR_TIMEOUT) {
             let text = format!(
                 "the home page fails with the previous release too, so {version} continues within a minute unless only that \
                  release recovers; to return to it now, run `vagga cancel --on {}`",

@@ -9,9 +9,10 @@ use std::time::Duration;
 use common::daemon::page_request::PageState;
 use verwalter_model::application::verdict::{FailureCause, ReleaseVerdict};
 
-use super::Rollout;
+use super::{Rollout, RolloutStep};
 use crate::releases::health::NodeFailures;
-use crate::releases::{ReleaseMachine, period_start};
+use crate::releases::input::StepInput;
+use crate::releases::period_start;
 
 /// The limit of a regression. A node retries a role five seconds after an error.
 pub const MIN_FAILURE_DURATION: Duration = Duration::from_secs(10);
@@ -66,7 +67,13 @@ impl Failure {
     }
 }
 
-impl ReleaseMachine<'_> {
+impl StepInput {
+    fn has_crash_loop(&self, host: &str) -> bool {
+        self.node_if_up(host).is_some_and(|node| node.has_crash_loop)
+    }
+}
+
+impl RolloutStep<'_> {
     /// Judges the nodes that have been updated. The pages are judged only after the rollout.
     pub(super) fn judge_rollout(&mut self, rollout: &Rollout, changed: &BTreeSet<String>) -> Vec<Failure> {
         let mut failures = self.overdue_starts(&rollout.to, changed);
@@ -114,7 +121,8 @@ impl ReleaseMachine<'_> {
         self.advance_request_observation(&services, has_outage);
         let requests = self.failing_requests();
         if !requests.is_empty() && !has_outage {
-            self.waiting_for
+            self.effects
+                .waiting_for
                 .get_or_insert("the visitors' requests to succeed".into());
         }
         failures.extend(requests);
@@ -143,7 +151,7 @@ impl ReleaseMachine<'_> {
             };
             if !is_excused {
                 let since = period_start(earlier.get(&failure.timer_key()).copied(), self.now);
-                failure.is_conclusive = self.has_elapsed(since, failure.limit);
+                failure.is_conclusive = self.clock.has_elapsed(since, failure.limit);
                 self.rollout.failing_since.insert(failure.timer_key(), since);
             }
         }
@@ -152,11 +160,14 @@ impl ReleaseMachine<'_> {
     }
 
     fn failing_instances(&self, version: &str, services: &BTreeSet<String>, host: &str) -> Vec<Failure> {
-        let failing = services.iter().filter(|name| self.is_failing_on(host, name));
+        let failing = services
+            .iter()
+            .filter(|name| self.input.is_failing_on(host, name));
         let failures = failing.map(|name| {
             let instance = self.input.failing_instance(host, name);
-            let is_regression = !self.has_failed_before(host, name) && !self.is_overloaded(host, name);
-            let mut failure = match self.has_crash_loop(host) {
+            let is_regression =
+                !self.rollout.has_failed_before(host, name) && !self.is_overloaded(host, name);
+            let mut failure = match self.input.has_crash_loop(host) {
                 true => Failure::new(FailureCause::CrashLoop(instance), is_regression),
                 false => Failure::new(FailureCause::NotReady(instance), is_regression),
             };
@@ -183,8 +194,8 @@ impl ReleaseMachine<'_> {
                 let service = failure.service().cloned().unwrap_or_default();
                 // A restart can repair one unhealthy instance of a release that has been stable.
                 let is_isolated = self.rollout.stabilization.is_none()
-                    && !self.has_crash_loop(host)
-                    && !self.is_down(&service);
+                    && !self.input.has_crash_loop(host)
+                    && !self.input.is_down(&service);
                 if is_isolated || !changed.contains(&service) {
                     (failure.is_regression, failure.limit) = (false, REPAIR_TIMEOUT);
                 }
@@ -194,19 +205,13 @@ impl ReleaseMachine<'_> {
         failures
     }
 
-    fn has_crash_loop(&self, host: &str) -> bool {
-        self.input
-            .node_if_up(host)
-            .is_some_and(|node| node.has_crash_loop)
-    }
-
     /// Returns whether the last instances of a service fail their health check, but still complete requests.
     fn is_overloaded(&self, host: &str, service: &str) -> bool {
-        let counts = self.cluster_counts(service);
+        let counts = self.input.cluster_counts(service);
         let mut nodes = self.input.nodes.values().filter(|node| node.is_up);
         counts.ready == 0
             && counts.unready == 0
-            && !self.has_crash_loop(host)
+            && !self.input.has_crash_loop(host)
             && nodes.any(|node| node.requests.serving_services.contains(service))
     }
 }

@@ -28,6 +28,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_derive::{Deserialize, Serialize};
 use sys::time::UnixTime;
+use verwalter_model::application::input::ApplicationSettings;
 use verwalter_model::application::status::ApplicationReleaseResult;
 use verwalter_model::application::verdict::FailureCause;
 use verwalter_model::distribution::rollback_secrets::SecretIdentities;
@@ -41,10 +42,14 @@ pub use self::restore::PendingRelease;
 use self::root_checks::RootRecords;
 use self::stability::Stabilization;
 use self::trial::Trial;
+use crate::releases::data::DataRecords;
 use crate::releases::health::NodeFailures;
-use crate::releases::output::NodeRole;
+use crate::releases::input::StepInput;
+use crate::releases::jobs::JobRecords;
+use crate::releases::network::NetworkRecords;
+use crate::releases::output::{NodeRole, StepEffects};
 use crate::releases::process::{ScheduledRelease, VariableSets};
-use crate::releases::{Changes, ReleaseMachine};
+use crate::releases::{ApplicationView, Changes, StepClock};
 
 /// The progress of the newest release.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -255,14 +260,40 @@ pub enum RolloutChange {
     EndPendingRelease(String),
 }
 
-impl ReleaseMachine<'_> {
-    pub(super) fn observe_instances(&mut self) {
+/// Changes the releases, and only reads the records of the other owners.
+pub(super) struct RolloutStep<'a> {
+    pub input: &'a StepInput,
+    pub settings: &'a ApplicationSettings,
+    pub now: UnixTime,
+    pub clock: &'a StepClock,
+    pub state: &'a mut ReleaseState,
+    pub rollout: &'a mut RolloutRecords,
+    pub jobs: &'a JobRecords,
+    pub data: &'a DataRecords,
+    pub network: &'a NetworkRecords,
+    pub effects: &'a mut StepEffects,
+}
+
+impl<'a> RolloutStep<'a> {
+    fn view(&self) -> ApplicationView<'a, '_> {
+        ApplicationView {
+            input: self.input,
+            settings: self.settings,
+            state: self.state,
+            rollout: self.rollout,
+            jobs: self.jobs,
+            data: self.data,
+            network: self.network,
+        }
+    }
+
+    pub(super) fn observe(&mut self) {
         self.record_ready_images();
         self.record_running_failures();
         self.observe_starting_writers();
     }
 
-    pub(super) fn step_rollout(&mut self) -> Changes {
+    pub(super) fn step(&mut self) -> Changes {
         let mut changes = Changes::default();
         if self.data.is_suspended() {
             // The failures that follow a restore or a move are excused.
@@ -282,7 +313,7 @@ impl ReleaseMachine<'_> {
         changes
     }
 
-    pub(super) fn change_rollout(&mut self, change: RolloutChange) {
+    pub(super) fn change(&mut self, change: RolloutChange) {
         match change {
             RolloutChange::Install(version, release) => self.install_release(&version, release),
             RolloutChange::EndPendingRelease(problem) => {
@@ -298,7 +329,7 @@ impl ReleaseMachine<'_> {
         }
     }
 
-    pub(super) fn finish_rollout_step(&mut self, roles: &BTreeMap<String, NodeRole>) {
+    pub(super) fn finish(&mut self, roles: &BTreeMap<String, NodeRole>) {
         self.forget_unused_releases(roles);
         self.withdraw_rollback_advice();
         self.report_unstable_releases();

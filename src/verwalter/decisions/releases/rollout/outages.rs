@@ -6,9 +6,10 @@ use std::time::Duration;
 use serde_derive::{Deserialize, Serialize};
 use sys::time::UnixTime;
 
+use super::{RolloutRecords, RolloutStep};
 use crate::releases::health::NodeFailures;
+use crate::releases::period_start;
 use crate::releases::process::dependencies;
-use crate::releases::{ReleaseMachine, period_start};
 
 /// The time that services get to leave their crash loop after a dependency has returned.
 pub const RECOVERY_PERIOD: Duration = Duration::from_secs(30);
@@ -19,7 +20,14 @@ pub struct DependencyOutage {
     ended_at: Option<UnixTime>,
 }
 
-impl ReleaseMachine<'_> {
+impl RolloutRecords {
+    pub(super) fn has_failed_before(&self, host: &str, service: &str) -> bool {
+        let before = self.failures_before.get(host);
+        before.is_some_and(|before| before.services.contains(service))
+    }
+}
+
+impl RolloutStep<'_> {
     /// Tracks the failures that the next release inherits. The record of a service on a node stays as it is while
     /// the node has another definition of it, and while its instances start.
     pub(super) fn record_running_failures(&mut self) {
@@ -60,7 +68,7 @@ impl ReleaseMachine<'_> {
             // A service without any ready instance would also fail on each node to which it moves.
             let has_failed = all.values().any(|failures| failures.services.contains(name));
             let has_never_worked = self.rollout.stabilization.is_some() && self.state.watch.is_none();
-            let is_broken = self.is_down(name) && (has_failed || has_never_worked);
+            let is_broken = self.input.is_down(name) && (has_failed || has_never_worked);
             for (host, failures) in &mut all {
                 if is_broken {
                     failures.services.insert(name.clone());
@@ -84,27 +92,27 @@ impl ReleaseMachine<'_> {
         });
     }
 
-    pub(super) fn has_failed_before(&self, host: &str, service: &str) -> bool {
-        let before = self.rollout.failures_before.get(host);
-        before.is_some_and(|before| before.services.contains(service))
-    }
-
     /// Returns whether a dependency is down or has just recovered, which explains failures of the `changed` services.
     /// A changed dependency counts only if its node is unreachable, or if it may be migrating its volume. A data store
     /// counts as a dependency even if no `after` names it.
     pub(super) fn track_outage(&mut self, version: &str, changed: &BTreeSet<String>) -> bool {
         let release = self.rollout.release(version);
         let down = self.rollout.services(version).map(|(name, _)| name).find(|name| {
-            (!changed.contains(*name) || self.has_unreachable_instances(name))
-                && self.is_down(name)
-                && (self.is_data_store(release, name)
+            (!changed.contains(*name) || self.input.has_unreachable_instances(name))
+                && self.input.is_down(name)
+                && (self.view().is_data_store(release, name)
                     || changed
                         .iter()
                         .any(|other| dependencies(release, other).contains(name.as_str())))
         });
-        let has_failures = changed.iter().any(|name| self.cluster_counts(name).failing > 0);
+        let has_failures = changed
+            .iter()
+            .any(|name| self.input.cluster_counts(name).failing > 0);
         let migrating = self.starting_writer(version, changed).filter(|_| has_failures);
-        let disk = self.lacks_current_disk().then(|| "the data".to_string());
+        let disk = self
+            .data
+            .lacks_current_disk(self.input)
+            .then(|| "the data".to_string());
         let outage = match down.or(migrating).cloned().or(disk) {
             Some(service) => DependencyOutage {
                 service,
@@ -115,7 +123,7 @@ impl ReleaseMachine<'_> {
                     return false;
                 };
                 let ended_at = period_start(outage.ended_at, self.now);
-                if self.has_elapsed(ended_at, RECOVERY_PERIOD) {
+                if self.clock.has_elapsed(ended_at, RECOVERY_PERIOD) {
                     return false;
                 }
                 DependencyOutage {
@@ -124,7 +132,7 @@ impl ReleaseMachine<'_> {
                 }
             }
         };
-        self.waiting_for = Some(format!("{} and the services that need it", outage.service));
+        self.effects.waiting_for = Some(format!("{} and the services that need it", outage.service));
         self.rollout.outage = Some(outage);
         true
     }

@@ -12,10 +12,10 @@ use sys::time::UnixTime;
 use verwalter_model::application::status::ApplicationJobState;
 use verwalter_model::application::verdict::{FailureCause, RollbackVeto};
 
-use super::Phase;
+use super::{Phase, RolloutStep};
 use crate::releases::jobs::{JobChange, JobRun};
 use crate::releases::process::{ScheduledProcess, ScheduledRelease, dependencies};
-use crate::releases::{Changes, ReleaseMachine, period_start};
+use crate::releases::{ApplicationView, Changes, period_start};
 
 /// The first placement is permanent, so it waits this long for all nodes to become usable.
 const FIRST_PLACEMENT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -37,9 +37,59 @@ struct DependencyWalk<'a> {
     changes: Changes,
 }
 
-impl ReleaseMachine<'_> {
+impl<'r> ApplicationView<'_, 'r> {
+    fn candidate_run(&self, name: &str) -> Option<&'r JobRun> {
+        self.jobs
+            .runs()
+            .get(name)
+            .filter(|run| run.version == self.state.candidate && !run.is_outdated)
+    }
+
+    fn is_skipped(&self, name: &str, job: &ScheduledProcess) -> bool {
+        let succeeded = self.jobs.fingerprint_of_success(name);
+        // A setup step may erase data, so it must not run on the data of a release or of a restored backup.
+        let is_set_up = !self.state.running.is_empty() || succeeded.is_some() || self.data.is_set_up();
+        self.rollout.skips_jobs
+            || job.spec.is_setup && is_set_up
+            || succeeded == Some(&job.fingerprint(self.rollout.variable_sets()))
+                && self
+                    .changed_dependencies(name, ReleaseProcess::replaces_volume_of)
+                    .is_empty()
+    }
+
+    /// Returns the services that `job` needs, and whose new definition `differs` from the running one.
+    fn changed_dependencies(
+        &self,
+        job: &str,
+        differs: fn(&ReleaseProcess, &ReleaseProcess) -> bool,
+    ) -> Vec<String> {
+        let needed = dependencies(self.rollout.release(&self.state.candidate), job).into_iter();
+        let changed = needed.filter(|name| {
+            let new = self.rollout.service(&self.state.candidate, name);
+            let old = self.rollout.service(&self.state.running, name);
+            new.zip(old)
+                .is_some_and(|(new, old)| differs(&new.spec, &old.spec))
+        });
+        changed.map(String::from).collect()
+    }
+
+    /// Returns the first job of the candidate that has yet to run.
+    pub fn next_job(&self) -> Option<&'r String> {
+        let release = self.rollout.release(&self.state.candidate);
+        let jobs = release.iter().filter(|(name, process)| {
+            process.spec.kind == ReleaseProcessKind::Job
+                && self.candidate_run(name).is_none()
+                && !self.is_skipped(name, process)
+        });
+        // A job has more dependencies than any job that it comes after.
+        jobs.map(|(name, _)| name)
+            .min_by_key(|name| dependencies(release, name).len())
+    }
+}
+
+impl RolloutStep<'_> {
     /// Returns `None` unless the candidate is being prepared, and nothing has failed or blocks it.
-    pub fn check_preparation(&mut self) -> Option<Preparation> {
+    pub fn resume_preparation(&mut self) -> Option<Preparation> {
         let (
             Phase::Preparing {
                 since,
@@ -55,7 +105,7 @@ impl ReleaseMachine<'_> {
             since,
             unhealthy_since: None,
         };
-        if let Some(problem) = self.job_failure().or_else(|| self.snapshot_failure()) {
+        if let Some(problem) = self.job_failure().or_else(|| self.view().snapshot_failure()) {
             self.fail_preparation(FailureCause::Preparation { problem });
             return None;
         }
@@ -63,7 +113,7 @@ impl ReleaseMachine<'_> {
             return None;
         }
         if self.awaits_first_placement(since) {
-            self.waiting_for = Some("the nodes to get the images and the network".into());
+            self.effects.waiting_for = Some("the nodes to get the images and the network".into());
             return None;
         }
         Some(Preparation {
@@ -113,7 +163,7 @@ impl ReleaseMachine<'_> {
                 since: preparation.since,
                 unhealthy_since: Some(start),
             };
-            if self.has_elapsed(start, DEPENDENCY_TIMEOUT) {
+            if self.clock.has_elapsed(start, DEPENDENCY_TIMEOUT) {
                 let problem = format!("service {service}, which must start first, does not become ready");
                 self.fail_preparation(FailureCause::Preparation { problem });
             }
@@ -121,69 +171,25 @@ impl ReleaseMachine<'_> {
         walk.changes
     }
 
-    fn candidate_run(&self, name: &str) -> Option<&JobRun> {
-        self.jobs
-            .runs()
-            .get(name)
-            .filter(|run| run.version == self.state.candidate && !run.is_outdated)
-    }
-
-    fn is_skipped(&self, name: &str, job: &ScheduledProcess) -> bool {
-        let succeeded = self.jobs.fingerprint_of_success(name);
-        // A setup step may erase data, so it must not run on the data of a release or of a restored backup.
-        let is_set_up = !self.state.running.is_empty() || succeeded.is_some() || self.data.is_set_up();
-        self.rollout.skips_jobs
-            || job.spec.is_setup && is_set_up
-            || succeeded == Some(&job.fingerprint(self.rollout.variable_sets()))
-                && self
-                    .changed_dependencies(name, ReleaseProcess::replaces_volume_of)
-                    .is_empty()
-    }
-
-    /// Returns the services that `job` needs, and whose new definition `differs` from the running one.
-    fn changed_dependencies(
-        &self,
-        job: &str,
-        differs: fn(&ReleaseProcess, &ReleaseProcess) -> bool,
-    ) -> Vec<String> {
-        let needed = dependencies(self.rollout.release(&self.state.candidate), job).into_iter();
-        let changed = needed.filter(|name| {
-            let new = self.rollout.service(&self.state.candidate, name);
-            let old = self.rollout.service(&self.state.running, name);
-            new.zip(old)
-                .is_some_and(|(new, old)| differs(&new.spec, &old.spec))
-        });
-        changed.map(String::from).collect()
-    }
-
     /// Returns whether a job must not use the running instances of `name`, because the service gets other files.
     fn is_outdated_for_job(&self, name: &str, release: &ScheduledRelease) -> bool {
         release.iter().any(|(job, process)| {
             process.spec.kind == ReleaseProcessKind::Job
-                && !self.is_skipped(job, process)
+                && !self.view().is_skipped(job, process)
                 && self
+                    .view()
                     .changed_dependencies(job, ReleaseProcess::has_other_storage_than)
                     .iter()
                     .any(|other| other == name)
         })
     }
 
-    /// Returns the first job of the candidate that has yet to run.
-    pub fn next_job(&self) -> Option<&String> {
-        let release = self.rollout.release(&self.state.candidate);
-        let jobs = release.iter().filter(|(name, process)| {
-            process.spec.kind == ReleaseProcessKind::Job
-                && self.candidate_run(name).is_none()
-                && !self.is_skipped(name, process)
-        });
-        // A job has more dependencies than any job that it comes after.
-        jobs.map(|(name, _)| name)
-            .min_by_key(|name| dependencies(release, name).len())
-    }
-
     fn job_failure(&self) -> Option<String> {
         self.jobs.runs().keys().find_map(|name| {
-            let run = self.candidate_run(name).filter(|run| run.is_release_job(name))?;
+            let run = self
+                .view()
+                .candidate_run(name)
+                .filter(|run| run.is_release_job(name))?;
             Some(format!("job {}", run.describe_failure(&self.input.name, name)?))
         })
     }
@@ -192,17 +198,17 @@ impl ReleaseMachine<'_> {
         self.rollout.service(&self.state.running, name).is_none()
     }
 
-    fn awaits_first_placement(&mut self, since: UnixTime) -> bool {
-        if self.rollout.has_started(&self.state) {
+    fn awaits_first_placement(&self, since: UnixTime) -> bool {
+        if self.rollout.has_started(self.state) {
             return false;
         }
         let ready = self
             .input
             .usable_hosts()
-            .filter(|host| self.can_run(host, &self.state.candidate))
+            .filter(|host| self.view().can_run(host, &self.state.candidate))
             .count();
         ready < self.input.usable_hosts().count()
-            && (ready == 0 || !self.has_elapsed(since, FIRST_PLACEMENT_TIMEOUT))
+            && (ready == 0 || !self.clock.has_elapsed(since, FIRST_PLACEMENT_TIMEOUT))
     }
 
     /// Returns whether all dependencies are available.
@@ -216,7 +222,7 @@ impl ReleaseMachine<'_> {
                 .release
                 .get(name)
                 .filter(|job| job.spec.kind == ReleaseProcessKind::Job);
-            if let Some(job) = job.filter(|job| self.is_skipped(name, job) && seen.insert(name)) {
+            if let Some(job) = job.filter(|job| self.view().is_skipped(name, job) && seen.insert(name)) {
                 pending.extend(&job.spec.after);
             }
         }
@@ -240,7 +246,7 @@ impl ReleaseMachine<'_> {
     }
 
     fn start_early(&mut self, name: &str, service: &ScheduledProcess, walk: &mut DependencyWalk) -> bool {
-        let counts = self.cluster_counts(name);
+        let counts = self.input.cluster_counts(name);
         let is_broken = counts.ready == 0 && counts.failing > 0;
         let is_removed = self.rollout.service(self.state.target(), name).is_none();
         let is_outdated = self.is_outdated_for_job(name, walk.release);
@@ -256,7 +262,7 @@ impl ReleaseMachine<'_> {
             && self
                 .rollout
                 .service(running, name)
-                .is_some_and(|old| self.blocks_checkout(running, name, old))
+                .is_some_and(|old| self.view().blocks_checkout(running, name, old))
         {
             // The service is paused until the rollout.
             return true;
@@ -274,21 +280,22 @@ impl ReleaseMachine<'_> {
             is_outdated && entries.any(|entry| entry.image != service.spec.image || entry.awaits_exits);
         let is_ready = counts.ready > 0 && !has_old_instances;
         if !is_ready {
-            self.waiting_for
+            self.effects
+                .waiting_for
                 .get_or_insert_with(|| format!("service {name}, which must start first"));
         }
         is_ready
     }
 
     fn run_job(&mut self, name: &str, job: &ScheduledProcess, walk: &mut DependencyWalk) -> bool {
-        if let Some(run) = self.candidate_run(name) {
+        if let Some(run) = self.view().candidate_run(name) {
             return matches!(
                 run.state,
                 ApplicationJobState::Done | ApplicationJobState::Skipped
             );
         }
         let version = self.state.candidate.clone();
-        if self.is_skipped(name, job) {
+        if self.view().is_skipped(name, job) {
             walk.changes.jobs.push(JobChange::Skip {
                 name: name.into(),
                 version,
@@ -303,10 +310,17 @@ impl ReleaseMachine<'_> {
         }
         let mut can_start = self.start_dependencies(job, walk);
         // An unchanged service, such as a connection pool, may stand between the job and these services.
-        for service in self.changed_dependencies(name, ReleaseProcess::has_other_storage_than) {
+        for service in self
+            .view()
+            .changed_dependencies(name, ReleaseProcess::has_other_storage_than)
+        {
             can_start &= self.make_available(&service, walk);
         }
-        if can_start && self.request_run(name, &job.spec, &version, &mut walk.changes) {
+        if can_start
+            && self
+                .view()
+                .request_run(name, &job.spec, &version, &mut walk.changes)
+        {
             walk.has_started_job = true;
             self.claim_checkouts(job);
         }

@@ -9,8 +9,7 @@ use common::application::process::{ReleaseProcess, ReleaseProcesses};
 use common::secrets::SecretFingerprints;
 use verwalter_model::distribution::rollback_secrets::{SecretIdentities, identities, join, replaced_secrets};
 
-use super::Phase;
-use crate::releases::ReleaseMachine;
+use super::{Phase, RolloutStep};
 use crate::releases::input::UploadedRelease;
 use crate::releases::process::{ScheduledProcess, ScheduledRelease, VariableSets};
 
@@ -32,7 +31,7 @@ fn with_secrets(release: &ScheduledRelease, sets: Option<&VariableSets>) -> Rele
         .collect()
 }
 
-impl ReleaseMachine<'_> {
+impl RolloutStep<'_> {
     fn secrets_of(&self, version: &str) -> ReleaseProcesses {
         with_secrets(self.rollout.release(version), self.rollout.variable_sets())
     }
@@ -81,7 +80,7 @@ impl ReleaseMachine<'_> {
 
     pub(super) fn report_replaced_secrets(&mut self) {
         let is_changing = matches!(self.state.phase, Phase::Preparing { .. } | Phase::RollingOut);
-        if self.rollout.replaced_secrets.is_empty() || is_changing || self.is_copy() {
+        if self.rollout.replaced_secrets.is_empty() || is_changing || self.settings.copy_of.is_some() {
             return;
         }
         let version = self.state.target();

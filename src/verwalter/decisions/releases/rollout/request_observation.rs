@@ -12,9 +12,11 @@ use sys::time::UnixTime;
 use verwalter_model::application::requests::{ReleaseRequests, RequestReport, RequestWatch};
 use verwalter_model::application::verdict::FailureCause;
 
+use super::RolloutStep;
 use super::judge::{Failure, MIN_FAILURE_DURATION};
 use super::outages::RECOVERY_PERIOD;
-use crate::releases::{ReleaseMachine, period_start};
+use crate::releases::input::StepInput;
+use crate::releases::{ApplicationView, period_start};
 
 /// A quiet site may get its first visitors many hours after a release.
 const OBSERVATION_PERIOD: Duration = Duration::from_secs(86_400);
@@ -46,7 +48,26 @@ enum Excuse {
     RecoveringSince(UnixTime),
 }
 
-impl ReleaseMachine<'_> {
+impl StepInput {
+    fn request_reports(&self) -> impl Iterator<Item = &RequestReport> {
+        let nodes = self.nodes.values().filter(|node| node.is_up);
+        nodes.map(|node| &node.requests)
+    }
+
+    /// Returns whether any page is failing, including one that has never worked.
+    pub(super) fn has_failing_pages(&self) -> bool {
+        let mut reports = self.request_reports();
+        reports.any(|report| report.has_recent_errors || !report.failing_services.is_empty())
+    }
+}
+
+impl ApplicationView<'_, '_> {
+    pub fn has_new_errors(&self) -> bool {
+        self.rollout.judges_requests && !self.rollout.had_errors && self.input.has_failing_pages()
+    }
+}
+
+impl RolloutStep<'_> {
     /// A rollout that replaces a release that has never worked keeps its baseline.
     pub(super) fn start_request_observation(&mut self, keeps_baseline: bool) {
         let earlier = self.rollout.request_observation.take();
@@ -78,7 +99,7 @@ impl ReleaseMachine<'_> {
     }
 
     fn next_excuse(
-        &mut self,
+        &self,
         earlier: Option<Excuse>,
         changed: &BTreeSet<String>,
         has_outage: bool,
@@ -86,25 +107,28 @@ impl ReleaseMachine<'_> {
         let version = &self.state.running;
         let names = self.rollout.changed_services("", version);
         if self.settings.maintenance.is_some()
-            || names.iter().any(|name| self.has_unreachable_instances(name))
+            || names
+                .iter()
+                .any(|name| self.input.has_unreachable_instances(name))
         {
             return Some(Excuse::Outage);
         }
         let is_unavailable = |name: &String| {
-            let counts = self.cluster_counts(name);
+            let counts = self.input.cluster_counts(name);
             let is_starting = changed.contains(name) && counts.starting > 0 && counts.failing == 0;
-            (is_starting || self.is_down(name)) && self.serves_visitors(version, name, &BTreeSet::new())
+            (is_starting || self.input.is_down(name)) && self.serves_visitors(version, name, &BTreeSet::new())
         };
         let is_in_transition = has_outage
             || self.has_successor(version)
-            || self.awaits_roots()
+            || self.view().awaits_roots()
             || names.iter().any(is_unavailable);
         let recovering_since = match earlier {
             Some(Excuse::Outage) => Some(self.now),
             Some(Excuse::RecoveringSince(since)) => Some(period_start(Some(since), self.now)),
             Some(Excuse::Transition) | None => None,
         };
-        let recovering_since = recovering_since.filter(|since| !self.has_elapsed(*since, RECOVERY_PERIOD));
+        let recovering_since =
+            recovering_since.filter(|since| !self.clock.has_elapsed(*since, RECOVERY_PERIOD));
         recovering_since
             .map(Excuse::RecoveringSince)
             .or(is_in_transition.then_some(Excuse::Transition))
@@ -141,7 +165,7 @@ impl ReleaseMachine<'_> {
             failures.extend(self.broken_page(observation));
             failures.extend(self.risen_failure_rate(observation).filter(|_| self.is_watched()));
         }
-        if failures.is_empty() && self.has_new_errors() {
+        if failures.is_empty() && self.view().has_new_errors() {
             failures.push(self.request_failure(FailureCause::FailingRequests, false));
         }
         failures
@@ -153,7 +177,10 @@ impl ReleaseMachine<'_> {
             true => Some(watch == observation.watch),
             false => (own_baseline == Some(&watch.baseline_at)).then_some(true),
         };
-        let pages = self.request_reports().flat_map(|report| &report.broken_pages);
+        let pages = self
+            .input
+            .request_reports()
+            .flat_map(|report| &report.broken_pages);
         // A manual rollback is meant to remove the pages that its predecessor has added.
         let is_manual = self.rollout.restored_release.as_ref() == Some(&observation.version);
         let pages = pages.filter(|page| page.status != 404 || !is_manual);
@@ -203,6 +230,7 @@ impl ReleaseMachine<'_> {
             failure.limit = Duration::ZERO;
         }
         let reports = self
+            .input
             .request_reports()
             .filter(|report| report.failing_page.is_some());
         let worst = reports.max_by_key(|report| report.release.map(|release| release.after.failures));
@@ -210,24 +238,10 @@ impl ReleaseMachine<'_> {
         failure
     }
 
-    fn request_reports(&self) -> impl Iterator<Item = &RequestReport> {
-        let nodes = self.input.nodes.values().filter(|node| node.is_up);
-        nodes.map(|node| &node.requests)
-    }
-
-    /// Returns whether any page is failing, including one that has never worked.
-    pub(super) fn has_errors(&self) -> bool {
-        let mut reports = self.request_reports();
-        reports.any(|report| report.has_recent_errors || !report.failing_services.is_empty())
-    }
-
-    pub fn has_new_errors(&self) -> bool {
-        self.rollout.judges_requests && !self.rollout.had_errors && self.has_errors()
-    }
-
     fn total_requests(&self, is_selected: impl Fn(&ReleaseRequests) -> bool) -> ReleaseRequests {
         let mut total = ReleaseRequests::default();
         for report in self
+            .input
             .request_reports()
             .filter_map(|report| report.release)
             .filter(is_selected)

@@ -7,20 +7,22 @@ use verwalter_model::application::status::ApplicationReleaseOutcome;
 use verwalter_model::application::verdict::FailureCause;
 use verwalter_model::distribution::release::ReleaseKind;
 
-use super::Phase;
+use super::{Phase, RolloutStep};
 use crate::releases::data::DataChange;
 use crate::releases::input::UploadedRelease;
 use crate::releases::jobs::{JobChange, RunSelection};
-use crate::releases::{Changes, ReleaseMachine};
+use crate::releases::{ApplicationView, Changes};
 
 const MAX_ARCHIVED_RESULTS: usize = 100;
 
-impl ReleaseMachine<'_> {
+impl ApplicationView<'_, '_> {
     /// Returns whether the candidate is a rollback, a restart or a cancellation.
     pub fn is_candidate_a_copy(&self) -> bool {
         self.rollout.restored_release.as_ref() == Some(&self.state.candidate)
     }
+}
 
+impl RolloutStep<'_> {
     /// Returns the release to which the candidate returns, if it is a manual rollback.
     pub(super) fn rollback_target(&self) -> Option<&str> {
         let candidate = self.input.uploaded.get(&self.state.candidate)?;
@@ -34,7 +36,8 @@ impl ReleaseMachine<'_> {
             .last()
             .and_then(|newest| input.uploaded.get_key_value(newest))
         {
-            let awaits_refill = self.is_copy() && matches!(release.request.kind, ReleaseKind::Inherited(_));
+            let awaits_refill =
+                self.settings.copy_of.is_some() && matches!(release.request.kind, ReleaseKind::Inherited(_));
             // A release is accepted only once, so a leader that lacks the newest one does not return to an older one.
             if *version != self.state.candidate
                 && !awaits_refill
@@ -104,7 +107,7 @@ impl ReleaseMachine<'_> {
         };
         let mut processes = release.scheduled_processes(&self.input.previous);
         if request.kind.repeated_version().is_some() && !request.downgrades_data_stores {
-            self.keep_data_stores(&mut processes, !is_rollback);
+            self.view().keep_data_stores(&mut processes, !is_rollback);
             self.rollout.restored_release = Some(version.into());
         }
         for (name, process) in &mut processes {
@@ -129,10 +132,10 @@ impl ReleaseMachine<'_> {
                 .jobs
                 .push(JobChange::Cancel(RunSelection::Named(job.clone())));
         }
-        self.rollout.had_errors = self.has_errors();
+        self.rollout.had_errors = self.input.has_failing_pages();
 
         // A copy may return to its parent's release, which does not know the copy's domain.
-        let may_reject_domain = is_rollback && self.is_copy();
+        let may_reject_domain = is_rollback && self.settings.copy_of.is_some();
 
         let records = &mut self.rollout;
         records.early_services.retain(|name, _| {
@@ -162,7 +165,7 @@ impl ReleaseMachine<'_> {
         changes.data.push(DataChange::SkipSnapshot(request.skips_backup));
         // A rollback or its cancellation does not undo the migration of an unstable release.
         if request.kind.repeated_version().is_some()
-            && self.outcome(&current) == Some(ApplicationReleaseOutcome::Unstable)
+            && self.rollout.outcome(&current) == Some(ApplicationReleaseOutcome::Unstable)
         {
             changes.data.push(DataChange::InheritBackup(current.clone()));
         }

@@ -4,9 +4,8 @@ use serde_derive::{Deserialize, Serialize};
 use verwalter_model::application::status::ApplicationReleaseOutcome;
 use verwalter_model::application::verdict::FailureCause;
 
-use super::Phase;
 use super::stability::Stabilization;
-use crate::releases::ReleaseMachine;
+use super::{Phase, RolloutStep};
 use crate::releases::process::{ScheduledRelease, VariableSets};
 
 /// The release that an operation installs together with its data.
@@ -25,7 +24,7 @@ pub struct PendingRelease {
     pub restores_secrets: bool,
 }
 
-impl ReleaseMachine<'_> {
+impl RolloutStep<'_> {
     pub(super) fn install_release(&mut self, version: &str, release: PendingRelease) {
         if release.restores_secrets {
             self.rollout.replaced_secrets.clear();
@@ -36,7 +35,7 @@ impl ReleaseMachine<'_> {
         // A deployment that has waited for the operation follows it. A restart would bring the replaced code back.
         let keeps_candidate = matches!(self.state.phase, Phase::Preparing { .. })
             && candidate != release.candidate
-            && !self.is_candidate_a_copy();
+            && !self.view().is_candidate_a_copy();
         let rollout = self.state.rollout.take().map(|rollout| rollout.to);
         let ended = [
             (Some(running), ApplicationReleaseOutcome::Superseded),

@@ -19,9 +19,9 @@ use verwalter_model::application::status::ApplicationJobState;
 use verwalter_model::application::status::ApplicationReleaseOutcome::{JobFailed, RolledBack};
 use verwalter_model::application::verdict::{FailureCause, ReleaseVerdict, RollbackVeto};
 
+use super::RolloutStep;
 use super::judge::Failure;
 use super::stability::Stabilization;
-use crate::releases::ReleaseMachine;
 use crate::releases::process::{ScheduledProcess, volume_names};
 
 /// A release that has restarted the `changed` services of `previous`.
@@ -31,7 +31,7 @@ pub struct ReleaseChange {
     pub changed: BTreeSet<String>,
 }
 
-impl ReleaseMachine<'_> {
+impl RolloutStep<'_> {
     /// Returns whether `failure` ends the release if it becomes conclusive, and no veto applies.
     pub(super) fn calls_for_rollback(&self, change: &ReleaseChange, failure: &Failure) -> bool {
         let trial = &self.rollout.trial;
@@ -60,7 +60,7 @@ impl ReleaseMachine<'_> {
                 && run.state != ApplicationJobState::Skipped
         });
         let may_be_backend = |name: &String| {
-            self.may_serve_visitors(version, name, changed) && self.cluster_counts(name).failing == 0
+            self.may_serve_visitors(version, name, changed) && self.input.cluster_counts(name).failing == 0
         };
         !has_job && self.needed_services(version, changed).is_empty() && !changed.iter().any(may_be_backend)
     }
@@ -82,7 +82,7 @@ impl ReleaseMachine<'_> {
         // A migration ends, so the release is judged again afterwards.
         let is_final = migration.is_none();
         verdict.veto = migration
-            .or(self.is_copy().then_some(RollbackVeto::Copy))
+            .or(self.settings.copy_of.is_some().then_some(RollbackVeto::Copy))
             .or_else(|| self.kept_data_store(change))
             .or_else(|| self.detached_volume(&change.version, &change.previous));
         self.state.watch.take_if(|_| is_final);
@@ -106,7 +106,10 @@ impl ReleaseMachine<'_> {
     pub(super) fn fail_preparation(&mut self, cause: FailureCause) {
         let candidate = self.state.candidate.clone();
         self.fail(&candidate, JobFailed, ReleaseVerdict::from(cause));
-        if self.state.rollout.is_none() && self.has_checkable_roots() && !self.is_copy() {
+        if self.state.rollout.is_none()
+            && self.view().has_checkable_roots()
+            && self.settings.copy_of.is_none()
+        {
             self.check_restored_release(&candidate, BTreeSet::new());
         }
     }
@@ -144,12 +147,12 @@ impl ReleaseMachine<'_> {
         let may_migrate = |name: &&String| {
             let service = self.rollout.service(version, name);
             // The readiness check of a data store shows the end of its upgrade, and a rollback keeps its image.
-            let is_checked_store = self.is_data_store(self.rollout.release(version), name)
+            let is_checked_store = self.view().is_data_store(self.rollout.release(version), name)
                 && service.is_some_and(ScheduledProcess::has_readiness_check);
             matches!(cause, FailureCause::HomePage { .. })
                 && self.rollout.roots.is_starting()
                 && service.is_some_and(ScheduledProcess::may_migrate_volume)
-                && self.cluster_counts(name).failing == 0
+                && self.input.cluster_counts(name).failing == 0
                 && !is_checked_store
         };
         let writer = self.starting_writer(version, changed);
@@ -161,7 +164,7 @@ impl ReleaseMachine<'_> {
     fn kept_data_store(&self, change: &ReleaseChange) -> Option<RollbackVeto> {
         let (version, restored, changed) = (&change.version, &change.previous, &change.changed);
         let mut result = self.rollout.release(restored).clone();
-        self.keep_data_stores(&mut result, false);
+        self.view().keep_data_stores(&mut result, false);
         let is_kept = |name: &String| {
             let Some(service) = self.rollout.service(version, name) else {
                 return false;
@@ -177,7 +180,9 @@ impl ReleaseMachine<'_> {
                 .is_subset(changed);
         let is_failing = |name: &String| {
             let mut hosts = self.input.previous.roles.keys();
-            hosts.any(|host| self.is_failing_on(host, name) && !self.has_failed_before(host, name))
+            hosts.any(|host| {
+                self.input.is_failing_on(host, name) && !self.rollout.has_failed_before(host, name)
+            })
         };
         let failing = changed.iter().find(|name| is_kept(name) && is_failing(name));
         let service = failing.or(changed.first().filter(|_| is_only_change))?.clone();

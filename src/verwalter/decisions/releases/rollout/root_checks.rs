@@ -19,13 +19,14 @@ use verwalter_model::application::sites::{checked_routes, example_host};
 use verwalter_model::application::variables::StartCheck;
 use verwalter_model::application::verdict::FailureCause;
 
+use super::RolloutStep;
 use super::judge::{Failure, MIN_FAILURE_DURATION, REPAIR_TIMEOUT};
 use super::stability::ClusterReadiness;
 use super::trial::HomePageWaiver;
 use crate::releases::input::StepInput;
 use crate::releases::network::domain_service;
 use crate::releases::process::ScheduledProcess;
-use crate::releases::{ReleaseMachine, period_start};
+use crate::releases::{ApplicationView, Progress, period_start};
 
 /// The wait for a root that may never have worked, such as that of a hanging release before its fix.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -184,9 +185,9 @@ impl RootRecords {
     }
 }
 
-impl ReleaseMachine<'_> {
+impl<'r> ApplicationView<'_, 'r> {
     /// Returns the service of each route that `version` serves.
-    pub(super) fn served_routes(&self, version: &str) -> BTreeMap<&String, String> {
+    pub(super) fn served_routes(&self, version: &str) -> BTreeMap<&'r String, String> {
         let routes = checked_routes(&self.settings.domains, &self.settings.sites);
         let served = routes.filter_map(|(route, wanted)| {
             let service = domain_service(self.rollout.release(version), wanted).ok()?;
@@ -216,6 +217,69 @@ impl ReleaseMachine<'_> {
         self.awaits_roots() && !self.rollout.roots.has_responded
     }
 
+    /// Returns the additional readiness conditions of a service whose release is unproven. A proven release has none,
+    /// so they cannot keep a site down after a crash or a reboot.
+    pub fn start_check(
+        &self,
+        version: &str,
+        name: &str,
+        service: &ScheduledProcess,
+        has_surge: bool,
+    ) -> Option<StartCheck> {
+        let (state, records) = (self.state, self.rollout);
+        let (version, is_new) = if records.early_services.contains_key(name) {
+            (&*state.candidate, true)
+        } else if version != state.running {
+            (version, true)
+        } else {
+            let is_changed = records.stabilization.as_ref()?.changed.contains(name);
+            is_changed.then_some((version, self.rollout.outcome(version).is_none()))?
+        };
+        let waiver = records.trial.waiver.filter(|_| is_new);
+        let mut routes = self.served_routes(version);
+        routes.retain(|route, served_by| {
+            records.roots.is_enabled
+                // lithos has no TLS, so only the node requests such a root.
+                && !self.serves_tls(version)
+                && waiver != Some(HomePageWaiver::Response)
+                && served_by == name
+                && records.roots.has_responded_before(route)
+        });
+        let spec = &service.spec;
+        let keeps_predecessor = has_surge || spec.is_replicated || spec.instances > 1 && !spec.has_volume;
+        // A failing service explains the error, so a hotfix does not wait. `always` would roll back without evidence.
+        let awaits_recovery = state
+            .rollout
+            .as_ref()
+            .is_some_and(|rollout| rollout.to == version)
+            && records.outage.is_none()
+            && !records.trial.always_rolls_back
+            && !records
+                .failures_before
+                .keys()
+                .any(|host| self.rollout.has_failed_before(host, name));
+        let should_work = |route: &String| {
+            records.roots.working.contains(route) || awaits_recovery && records.roots.was_interrupted(route)
+        };
+        let must_work =
+            is_new && waiver.is_none() && keeps_predecessor && routes.keys().any(|route| should_work(route));
+        routes.retain(|route, _| !must_work || should_work(route));
+        let served = routes
+            .keys()
+            .filter(|route| must_work && records.roots.was_served(route));
+        let check = StartCheck {
+            awaits_response: service.start_timeout_secs().is_some(),
+            awaits_success: service.may_migrate_volume(),
+            accepts_any_status: !must_work && !routes.is_empty(),
+            port: service.spec.port,
+            urls: routes.keys().map(|route| example_host(route)).collect(),
+            served_urls: served.map(|route| example_host(route)).collect(),
+        };
+        (check.awaits_response || !check.urls.is_empty()).then_some(check)
+    }
+}
+
+impl RolloutStep<'_> {
     /// Starts or continues a check. Returns its results, and whether the missing ones are overdue.
     pub(super) fn request_roots(
         &mut self,
@@ -223,10 +287,14 @@ impl ReleaseMachine<'_> {
     ) -> Option<(BTreeMap<String, RootResult>, bool)> {
         let (input, now) = (self.input, self.now);
         let check = self.rollout.roots.check.take();
-        let check = check
-            .filter(|check| check.is_baseline == is_baseline && self.can_check_roots(&check.request.node));
+        let check = check.filter(|check| {
+            check.is_baseline == is_baseline && self.view().can_check_roots(&check.request.node)
+        });
         let mut check = check.or_else(|| {
-            let capable = input.nodes.iter().filter(|(host, _)| self.can_check_roots(host));
+            let capable = input
+                .nodes
+                .iter()
+                .filter(|(host, _)| self.view().can_check_roots(host));
             let (host, _) = capable
                 .max_by_key(|(_, node)| (!node.requests.is_path_broken, node.id == input.leader_id))?;
             Some(RootCheck {
@@ -245,32 +313,35 @@ impl ReleaseMachine<'_> {
         check.begun_at = responses.map(|_| period_start(check.begun_at, now));
         let is_first_release = !is_baseline && self.rollout.results.is_empty();
         let is_overdue = match check.begun_at {
-            Some(begun_at) if is_first_release => self.has_elapsed(begun_at, FIRST_RESPONSE_TIMEOUT),
-            Some(begun_at) => self.has_elapsed(begun_at, RESPONSE_TIMEOUT),
-            None => self.has_elapsed(check.since, NODE_TIMEOUT),
+            Some(begun_at) if is_first_release => self.clock.has_elapsed(begun_at, FIRST_RESPONSE_TIMEOUT),
+            Some(begun_at) => self.clock.has_elapsed(begun_at, RESPONSE_TIMEOUT),
+            None => self.clock.has_elapsed(check.since, NODE_TIMEOUT),
         };
         self.rollout.roots.check = Some(check);
         Some((responses.cloned().unwrap_or_default(), is_overdue))
     }
 
-    /// Returns whether the candidate has to wait for the roots of the running release. They are requested before the
-    /// jobs, because a migration can break the old code.
-    pub fn awaits_root_baseline(&mut self) -> bool {
+    /// Records the status of the roots of the running release. They are requested before the jobs, because a
+    /// migration can break the old code.
+    pub fn record_root_baseline(&mut self) -> Progress {
         if self.rollout.roots.has_baseline {
-            return false;
+            return Progress::Done;
         }
         let (running, mut statuses) = (self.state.running.clone(), BTreeMap::new());
-        let routes = Vec::from_iter(self.served_routes(&running).into_keys().cloned());
+        let routes = Vec::from_iter(self.view().served_routes(&running).into_keys().cloned());
         let has_changes = !self
             .rollout
             .changed_services(&running, &self.state.candidate)
             .is_empty();
         // A job can break the running release even if no service changes.
-        if self.rollout.roots.is_enabled && (has_changes || self.next_job().is_some()) && !routes.is_empty() {
+        if self.rollout.roots.is_enabled
+            && (has_changes || self.view().next_job().is_some())
+            && !routes.is_empty()
+        {
             let (results, is_overdue) = self.request_roots(true).unwrap_or((BTreeMap::new(), true));
             if !is_overdue && !routes.iter().all(|route| results.contains_key(route)) {
-                self.waiting_for = Some("the pages of the running release".into());
-                return true;
+                self.effects.waiting_for = Some("the pages of the running release".into());
+                return Progress::Waiting;
             }
             statuses.extend(results.into_iter().map(|(route, result)| (route, result.status)));
         }
@@ -302,7 +373,7 @@ impl ReleaseMachine<'_> {
         roots.has_predecessor = has_predecessor || keeps_earlier && roots.has_predecessor;
         (roots.statuses, roots.has_baseline) = (statuses, true);
         roots.check.take_if(|check| check.is_baseline);
-        false
+        Progress::Done
     }
 
     /// Requests the roots of the running release once its `changed` services have replaced their predecessors, without
@@ -312,10 +383,10 @@ impl ReleaseMachine<'_> {
             Some(check) => !check.is_baseline,
             None => self.cluster_readiness(changed, ignored) == ClusterReadiness::Settled,
         };
-        if !self.awaits_roots() {
+        if !self.view().awaits_roots() {
             self.rollout.roots.check.take_if(|check| !check.is_baseline);
         }
-        let results = (is_due && self.awaits_roots()).then(|| self.request_roots(false));
+        let results = (is_due && self.view().awaits_roots()).then(|| self.request_roots(false));
         let Some((responses, is_overdue)) = results.flatten() else {
             return;
         };
@@ -323,6 +394,7 @@ impl ReleaseMachine<'_> {
         let has_response = |route: &String| responses.contains_key(route);
         let is_complete = is_overdue
             || self
+                .view()
                 .served_routes(&self.state.running)
                 .into_keys()
                 .all(has_response);
@@ -337,7 +409,7 @@ impl ReleaseMachine<'_> {
         roots.has_responded |= is_complete && !failures.iter().any(is_starting);
         if let Some(failure) = failures.first() {
             let problem = failure.verdict.describe_cause(&self.input.name);
-            self.waiting_for = Some(format!("the site to work ({problem})"));
+            self.effects.waiting_for = Some(format!("the site to work ({problem})"));
         } else if is_complete {
             (roots.has_passed, roots.check) = (true, None);
             for (route, result) in &responses {
@@ -361,6 +433,7 @@ impl ReleaseMachine<'_> {
         };
         let (responses, start_timeout) = (check.responses(self.input), self.start_timeout(changed));
         let failures = self
+            .view()
             .served_routes(&self.state.running)
             .into_keys()
             .filter_map(|route| {
@@ -371,15 +444,15 @@ impl ReleaseMachine<'_> {
     }
 
     /// Returns the services of the running release whose root has responded earlier, and no longer does.
-    pub(super) fn services_with_silent_root(&mut self) -> Vec<String> {
-        let check = self.rollout.roots.check.clone();
+    pub(super) fn services_with_silent_root(&self) -> Vec<String> {
+        let check = self.rollout.roots.check.as_ref();
         let Some(check) = check.filter(|check| !check.is_baseline && self.state.rollout.is_none()) else {
             return Vec::new();
         };
         let is_overdue = check
             .begun_at
-            .is_some_and(|time| self.has_elapsed(time, RESPONSE_TIMEOUT));
-        let mut routes = self.served_routes(&self.state.running);
+            .is_some_and(|time| self.clock.has_elapsed(time, RESPONSE_TIMEOUT));
+        let mut routes = self.view().served_routes(&self.state.running);
         routes.retain(|route, _| {
             let response = check
                 .responses(self.input)
@@ -390,78 +463,17 @@ impl ReleaseMachine<'_> {
         routes.into_values().collect()
     }
 
-    /// Returns the additional readiness conditions of a service whose release is unproven. A proven release has none,
-    /// so they cannot keep a site down after a crash or a reboot.
-    pub fn start_check(
-        &self,
-        version: &str,
-        name: &str,
-        service: &ScheduledProcess,
-        has_surge: bool,
-    ) -> Option<StartCheck> {
-        let (state, records) = (&self.state, &self.rollout);
-        let (version, is_new) = if records.early_services.contains_key(name) {
-            (&*state.candidate, true)
-        } else if version != state.running {
-            (version, true)
-        } else {
-            let is_changed = records.stabilization.as_ref()?.changed.contains(name);
-            is_changed.then_some((version, self.outcome(version).is_none()))?
-        };
-        let waiver = records.trial.waiver.filter(|_| is_new);
-        let mut routes = self.served_routes(version);
-        routes.retain(|route, served_by| {
-            records.roots.is_enabled
-                // lithos has no TLS, so only the node requests such a root.
-                && !self.serves_tls(version)
-                && waiver != Some(HomePageWaiver::Response)
-                && served_by == name
-                && records.roots.has_responded_before(route)
-        });
-        let spec = &service.spec;
-        let keeps_predecessor = has_surge || spec.is_replicated || spec.instances > 1 && !spec.has_volume;
-        // A failing service explains the error, so a hotfix does not wait. `always` would roll back without evidence.
-        let awaits_recovery = state
-            .rollout
-            .as_ref()
-            .is_some_and(|rollout| rollout.to == version)
-            && records.outage.is_none()
-            && !records.trial.always_rolls_back
-            && !records
-                .failures_before
-                .keys()
-                .any(|host| self.has_failed_before(host, name));
-        let should_work = |route: &String| {
-            records.roots.working.contains(route) || awaits_recovery && records.roots.was_interrupted(route)
-        };
-        let must_work =
-            is_new && waiver.is_none() && keeps_predecessor && routes.keys().any(|route| should_work(route));
-        routes.retain(|route, _| !must_work || should_work(route));
-        let served = routes
-            .keys()
-            .filter(|route| must_work && records.roots.was_served(route));
-        let check = StartCheck {
-            awaits_response: service.start_timeout_secs().is_some(),
-            awaits_success: service.may_migrate_volume(),
-            accepts_any_status: !must_work && !routes.is_empty(),
-            port: service.spec.port,
-            urls: routes.keys().map(|route| example_host(route)).collect(),
-            served_urls: served.map(|route| example_host(route)).collect(),
-        };
-        (check.awaits_response || !check.urls.is_empty()).then_some(check)
-    }
-
     /// Returns the time within which a root must respond.
     fn start_timeout(&self, changed: &BTreeSet<String>) -> Duration {
         let version = &self.state.running;
         let public = self
             .rollout
             .services(version)
-            .filter(|(name, service)| self.is_public(name, service));
+            .filter(|(name, service)| self.view().is_public(name, service));
         let mut backends = public.flat_map(|(_, service)| &service.spec.after);
         let has_failed_backend =
-            backends.any(|name| changed.contains(name) && self.cluster_counts(name).failing > 0);
-        if has_failed_backend || self.rollout.trial.waiver.is_some() && !self.is_rolling_back() {
+            backends.any(|name| changed.contains(name) && self.input.cluster_counts(name).failing > 0);
+        if has_failed_backend || self.rollout.trial.waiver.is_some() && !self.rollout.is_rolling_back() {
             // Neither of these failures is a slow start.
             return MIN_FAILURE_DURATION;
         }
@@ -473,7 +485,7 @@ impl ReleaseMachine<'_> {
             .filter(|name| !self.has_kept_running(version, name))
             .filter_map(|name| self.rollout.service(version, name));
         // Visitors do not wait long for a release whose readiness checks have passed, if no data is at stake.
-        let is_urgent = self.has_errors()
+        let is_urgent = self.input.has_failing_pages()
             && restarted.any(ScheduledProcess::has_readiness_check)
             && !services.clone().any(ScheduledProcess::may_migrate_volume);
         let longest = services.filter_map(ScheduledProcess::start_timeout_secs).max();

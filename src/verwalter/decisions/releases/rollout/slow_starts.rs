@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use verwalter_model::application::verdict::FailureCause;
 
+use super::RolloutStep;
 use super::judge::Failure;
-use crate::releases::ReleaseMachine;
 use crate::releases::process::ScheduledProcess;
 
 /// Caddy holds a request for at most this long.
@@ -30,7 +30,7 @@ impl ScheduledProcess {
     }
 }
 
-impl ReleaseMachine<'_> {
+impl RolloutStep<'_> {
     /// Returns one of the `services` of `version` that may be in the middle of a migration.
     pub(super) fn starting_writer<'s>(
         &self,
@@ -38,7 +38,10 @@ impl ReleaseMachine<'_> {
         services: &'s BTreeSet<String>,
     ) -> Option<&'s String> {
         services.iter().find(|name| {
-            let (service, counts) = (self.rollout.service(version, name), self.cluster_counts(name));
+            let (service, counts) = (
+                self.rollout.service(version, name),
+                self.input.cluster_counts(name),
+            );
             service.is_some_and(ScheduledProcess::may_migrate_volume)
                 && counts.starting > 0
                 && counts.failing == 0
@@ -98,10 +101,10 @@ impl ReleaseMachine<'_> {
         {
             let secs = service
                 .start_timeout_secs()
-                .filter(|secs| self.cluster_counts(name).starting_secs >= *secs);
+                .filter(|secs| self.input.cluster_counts(name).starting_secs >= *secs);
             let end = secs.map(|secs| self.rollout.starts_since + Duration::from_secs(secs.into()));
             if let Some(end) = end.filter(|end| *end > self.now) {
-                self.effects.wake_at(end);
+                self.clock.wake_at(end);
             }
         }
     }
@@ -110,7 +113,7 @@ impl ReleaseMachine<'_> {
     pub(super) fn awaits_slow_start(&self, version: &str) -> bool {
         let mut services = self.rollout.services(version);
         services.any(|(name, service)| {
-            service.start_timeout_secs().is_some() && self.cluster_counts(name).starting_secs > 0
+            service.start_timeout_secs().is_some() && self.input.cluster_counts(name).starting_secs > 0
         })
     }
 
@@ -124,10 +127,10 @@ impl ReleaseMachine<'_> {
             .rollout
             .services(self.state.target())
             .filter(|(name, service)| {
-                let counts = self.cluster_counts(name);
+                let counts = self.input.cluster_counts(name);
                 // An error would replace the critical alert about an unresponsive service.
-                self.is_public(name, service)
-                    && !self.is_unresponsive(name)
+                self.view().is_public(name, service)
+                    && !self.rollout.is_unresponsive(name)
                     && counts.ready + counts.failing == 0
                     && counts.starting_secs >= VISITOR_TIMEOUT_SECS
             });

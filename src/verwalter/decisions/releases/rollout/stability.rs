@@ -11,9 +11,9 @@ use sys::time::UnixTime;
 use verwalter_model::application::status::{ApplicationReleaseOutcome, STABILITY_PERIOD};
 use verwalter_model::application::verdict::FailureCause;
 
-use super::Phase;
 use super::judge::{Failure, REPAIR_TIMEOUT, background_services};
-use crate::releases::{ReleaseMachine, period_start};
+use super::{Phase, RolloutStep};
+use crate::releases::period_start;
 
 /// A restored release that does not work by then is unstable.
 const ROLLBACK_TIMEOUT: Duration = Duration::from_secs(120);
@@ -57,7 +57,7 @@ pub enum ClusterReadiness {
     Settled,
 }
 
-impl ReleaseMachine<'_> {
+impl RolloutStep<'_> {
     pub(super) fn stabilize(&mut self, changed: &BTreeSet<String>, failures: &[Failure]) {
         let version = self.state.running.clone();
         self.rollout
@@ -66,11 +66,15 @@ impl ReleaseMachine<'_> {
         let progress = self.rollout.stabilization.as_ref();
         let services = progress.map_or(changed, |progress| &progress.changed).clone();
         let is_site_working = !failures.iter().any(|failure| failure.affects_visitors)
-            && !self.awaits_roots()
+            && !self.view().awaits_roots()
             && self.cluster_readiness(&services, &background_services(failures)) == ClusterReadiness::Settled;
         if is_site_working {
             self.complete_rollback();
-        } else if self.is_rolling_back() && self.has_elapsed(self.rollout.starts_since, ROLLBACK_TIMEOUT) {
+        } else if self.rollout.is_rolling_back()
+            && self
+                .clock
+                .has_elapsed(self.rollout.starts_since, ROLLBACK_TIMEOUT)
+        {
             let verdict = match failures.first() {
                 Some(failure) => failure.verdict.clone(),
                 None => self.describe_slow_rollback(&services).into(),
@@ -89,7 +93,7 @@ impl ReleaseMachine<'_> {
         let ready_since =
             (readiness != ClusterReadiness::Degraded).then(|| period_start(progress.ready_since, self.now));
         progress.ready_since = ready_since;
-        if ready_since.is_some_and(|since| self.has_elapsed(since, STABILITY_PERIOD))
+        if ready_since.is_some_and(|since| self.clock.has_elapsed(since, STABILITY_PERIOD))
             && readiness == ClusterReadiness::Settled
             && self.input.is_replicated
         {
@@ -129,20 +133,20 @@ impl ReleaseMachine<'_> {
     }
 
     /// Finds the services of a restored or unstable release that leave the visitors without a response.
-    pub(super) fn find_unresponsive_services(&mut self) -> BTreeSet<String> {
-        let is_manual =
-            self.is_candidate_a_copy() && matches!(self.state.phase, Phase::RollingOut | Phase::Stabilizing);
-        let is_overdue = is_manual && self.has_elapsed(self.rollout.starts_since, REPAIR_TIMEOUT);
+    pub(super) fn find_unresponsive_services(&self) -> BTreeSet<String> {
+        let is_manual = self.view().is_candidate_a_copy()
+            && matches!(self.state.phase, Phase::RollingOut | Phase::Stabilizing);
+        let is_overdue = is_manual && self.clock.has_elapsed(self.rollout.starts_since, REPAIR_TIMEOUT);
         let version = self.state.target();
         if !is_overdue
-            && !self.is_rolling_back()
-            && self.outcome(version) != Some(ApplicationReleaseOutcome::Unstable)
+            && !self.rollout.is_rolling_back()
+            && self.rollout.outcome(version) != Some(ApplicationReleaseOutcome::Unstable)
         {
             return BTreeSet::new();
         }
         let names = self.rollout.services(version).map(|(name, _)| name.clone());
-        let down =
-            names.filter(|name| self.is_down(name) && self.serves_visitors(version, name, &BTreeSet::new()));
+        let down = names
+            .filter(|name| self.input.is_down(name) && self.serves_visitors(version, name, &BTreeSet::new()));
         let mut services = BTreeSet::from_iter(down);
         services.extend(self.services_with_silent_root());
         services
@@ -155,7 +159,7 @@ impl ReleaseMachine<'_> {
     }
 
     fn lacks_instances(&self, service: &str) -> bool {
-        self.rollout.service(&self.state.running, service).is_some() && self.is_down(service)
+        self.rollout.service(&self.state.running, service).is_some() && self.input.is_down(service)
     }
 
     pub(super) fn cluster_readiness(
@@ -173,9 +177,9 @@ impl ReleaseMachine<'_> {
             };
             // The failure of an unchanged service does not count against the release.
             let is_relevant = |name: &str| {
-                !ignored.contains(name) && (changed.contains(name) || !self.is_failing_on(host, name))
+                !ignored.contains(name) && (changed.contains(name) || !self.input.is_failing_on(host, name))
             };
-            let readiness = self.readiness(host, is_relevant);
+            let readiness = self.input.readiness(host, is_relevant);
             if readiness.is_degraded {
                 return ClusterReadiness::Degraded;
             }
@@ -199,7 +203,7 @@ impl ReleaseMachine<'_> {
     }
 
     pub(super) fn is_deployed(&self, version: &str) -> bool {
-        self.outcome(version) == Some(ApplicationReleaseOutcome::Deployed)
+        self.rollout.outcome(version) == Some(ApplicationReleaseOutcome::Deployed)
     }
 
     fn record_stable_release(&mut self) {

@@ -3,12 +3,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::Rollout;
 use super::updates::MIN_READY_TIME;
+use super::{Rollout, RolloutStep};
+use crate::releases::period_start;
 use crate::releases::process::dependencies;
-use crate::releases::{ReleaseMachine, period_start};
 
-impl ReleaseMachine<'_> {
+impl RolloutStep<'_> {
     /// Makes `version` restart the services that have `restart: true` for a dependency that differs from `current`.
     pub(super) fn restart_dependents(&mut self, current: &str, version: &str) {
         let changed = self.rollout.changed_services(current, version);
@@ -128,13 +128,14 @@ impl ReleaseMachine<'_> {
             };
             let awaited = self.awaited_services(&rollout.to, name, changed);
             if let Some((other, _)) = awaited.iter().find(|(other, ready)| !is_met(other, **ready)) {
-                self.waiting_for
+                self.effects
+                    .waiting_for
                     .get_or_insert(format!("service {other}, which must start before {name}"));
                 continue;
             }
             let since = period_start(earlier.get(name).copied(), self.now);
             rollout.dependencies_ready_since.insert(name.clone(), since);
-            if self.has_elapsed(since, MIN_READY_TIME) {
+            if self.clock.has_elapsed(since, MIN_READY_TIME) {
                 due.insert(name.clone());
             }
         }

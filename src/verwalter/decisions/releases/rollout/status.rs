@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use verwalter_model::application::status::{ApplicationStatus, NewestRelease, ReleasePhase};
 
-use super::Phase;
-use crate::releases::ReleaseMachine;
+use super::{Phase, RolloutRecords, RolloutStep};
+use crate::releases::ApplicationView;
 
 /// An automatic rollback raises an alert for at least this long, even if a fix follows at once. The period
 /// covers several of the leader's reports to cantal.
@@ -13,30 +13,19 @@ const MIN_ROLLBACK_ALERT_PERIOD: Duration = Duration::from_secs(30);
 /// Keeps the rollbacks of one application from displacing other errors in the report to cantal.
 const MAX_ROLLBACK_ALERTS: usize = 20;
 
-impl ReleaseMachine<'_> {
-    /// The alerts last until the newest release has succeeded.
-    pub(super) fn expire_rollback_alerts(&mut self) {
-        let has_succeeded = matches!(self.state.phase, Phase::Deployed);
-        let mut rollbacks = Vec::from_iter(std::mem::take(&mut self.rollout.rolled_back_at));
-        rollbacks.sort_by_key(|(_, time)| *time);
-        for (version, time) in rollbacks.into_iter().rev().take(MAX_ROLLBACK_ALERTS) {
-            let since = time.min(self.now);
-            if !has_succeeded || !self.has_elapsed(since, MIN_ROLLBACK_ALERT_PERIOD) {
-                self.rollout.rolled_back_at.insert(version, since);
-            }
-        }
-    }
-
+impl RolloutRecords {
     pub fn is_rolling_back(&self) -> bool {
-        self.rollout.rolling_back.is_some()
+        self.rolling_back.is_some()
     }
 
     pub fn is_unresponsive(&self, service: &str) -> bool {
-        self.rollout.unresponsive_services.contains(service)
+        self.unresponsive_services.contains(service)
     }
+}
 
-    pub fn release_status(&self) -> ApplicationStatus {
-        let (state, records) = (&self.state, &self.rollout);
+impl ApplicationView<'_, '_> {
+    pub fn release_status(&self, waiting_for: Option<String>) -> ApplicationStatus {
+        let (state, records) = (self.state, self.rollout);
         let phase = match state.phase {
             Phase::Empty => None,
             Phase::Preparing { .. } => Some(ReleasePhase::Preparing),
@@ -72,11 +61,13 @@ impl ReleaseMachine<'_> {
             newest: phase.map(|phase| NewestRelease {
                 version: state.candidate.clone(),
                 phase,
-                waiting_for: self.waiting_for.clone().filter(|_| is_in_progress),
+                waiting_for: waiting_for.filter(|_| is_in_progress),
             }),
             kept_services: kept.collect(),
             results: results.filter(|(version, _)| is_settled(version)).collect(),
-            may_roll_back: state.watch.is_some() && !self.is_copy() && !records.trial.is_irreversible(),
+            may_roll_back: state.watch.is_some()
+                && self.settings.copy_of.is_none()
+                && !records.trial.is_irreversible(),
             recent_rollbacks: records
                 .rolled_back_at
                 .keys()
@@ -89,6 +80,21 @@ impl ReleaseMachine<'_> {
             }),
             rolling_back: records.rolling_back.clone(),
             ..ApplicationStatus::default()
+        }
+    }
+}
+
+impl RolloutStep<'_> {
+    /// The alerts last until the newest release has succeeded.
+    pub(super) fn expire_rollback_alerts(&mut self) {
+        let has_succeeded = matches!(self.state.phase, Phase::Deployed);
+        let mut rollbacks = Vec::from_iter(std::mem::take(&mut self.rollout.rolled_back_at));
+        rollbacks.sort_by_key(|(_, time)| *time);
+        for (version, time) in rollbacks.into_iter().rev().take(MAX_ROLLBACK_ALERTS) {
+            let since = time.min(self.now);
+            if !has_succeeded || !self.clock.has_elapsed(since, MIN_ROLLBACK_ALERT_PERIOD) {
+                self.rollout.rolled_back_at.insert(version, since);
+            }
         }
     }
 }

@@ -7,10 +7,11 @@ use serde_derive::{Deserialize, Serialize};
 use sys::time::UnixTime;
 use verwalter_model::application::status::STABILITY_PERIOD;
 
+use super::RolloutStep;
 use super::updates::MIN_READY_TIME;
 use crate::releases::health::NodeFailures;
+use crate::releases::period_start;
 use crate::releases::process::dependencies;
-use crate::releases::{ReleaseMachine, period_start};
 
 /// Describes the release of the latest rollout.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -42,7 +43,7 @@ impl Trial {
     }
 }
 
-impl ReleaseMachine<'_> {
+impl RolloutStep<'_> {
     pub(super) fn observe_trial(
         &mut self,
         version: &str,
@@ -73,14 +74,14 @@ impl ReleaseMachine<'_> {
             .filter(|name| needed.contains(*name) || self.gets_requests(version, name));
         let period = match self.rollout.trial.waiver.is_some() || servers.all(is_home_page_checked) {
             true => Some(MIN_READY_TIME),
-            false => (!self.has_checkable_roots()).then_some(STABILITY_PERIOD),
+            false => (!self.view().has_checkable_roots()).then_some(STABILITY_PERIOD),
         };
         self.rollout.trial.has_worked |= self.rollout.roots.has_passed
             || self.rollout.roots.has_responded
             || self.is_deployed(version)
             || since
                 .zip(period)
-                .is_some_and(|(since, period)| self.has_elapsed(since, period));
+                .is_some_and(|(since, period)| self.clock.has_elapsed(since, period));
     }
 
     /// Returns whether all instances of a service are ready on a node that has `version`.
@@ -93,7 +94,7 @@ impl ReleaseMachine<'_> {
 
     /// With `was_applied`, the node need not have applied the latest schedule.
     pub(super) fn is_ready_on(&self, host: &str, version: &str, service: &str, was_applied: bool) -> bool {
-        let readiness = self.readiness(host, |name| name == service);
+        let readiness = self.input.readiness(host, |name| name == service);
         let role = self.input.previous.roles.get(host);
         role.is_some_and(|role| role.version.as_deref() == Some(version))
             && self.input.node_if_up(host).is_some_and(|node| {
@@ -115,15 +116,16 @@ impl ReleaseMachine<'_> {
     pub(super) fn serves_visitors(&self, version: &str, name: &str, changed: &BTreeSet<String>) -> bool {
         let release = self.rollout.release(version);
         let is_server = release.get(name).is_some_and(|service| {
-            self.is_public(name, service) || service.spec.starts_first || service.spec.drains
+            self.view().is_public(name, service) || service.spec.starts_first || service.spec.drains
         });
-        (is_server || self.is_data_store(release, name)) && self.may_serve_visitors(version, name, changed)
+        (is_server || self.view().is_data_store(release, name))
+            && self.may_serve_visitors(version, name, changed)
     }
 
     /// Unlike `serves_visitors`, includes what looks like a worker, but may be a backend that declares no port.
     pub(super) fn may_serve_visitors(&self, version: &str, name: &str, changed: &BTreeSet<String>) -> bool {
         let services = self.rollout.services(version);
-        let mut public = services.filter(|(other, service)| self.is_public(other, service));
+        let mut public = services.filter(|(other, service)| self.view().is_public(other, service));
         public.any(|(other, service)| {
             // An unchanged service without dependencies is typically a proxy that does not declare its backend.
             let mut needed = service.spec.after.iter();

@@ -19,16 +19,16 @@ use super::judge::{Failure, REPAIR_TIMEOUT};
 use super::rollback::ReleaseChange;
 use super::stability::Stabilization;
 use super::trial::Trial;
-use super::{CrashWatch, Phase, Rollout, SupersededNode};
+use super::{CrashWatch, Phase, Rollout, RolloutStep, SupersededNode};
+use crate::releases::period_start;
 use crate::releases::process::dependencies;
-use crate::releases::{ReleaseMachine, period_start};
 
 /// The rollout continues when the new instances have been ready for this long.
 pub const MIN_READY_TIME: Duration = Duration::from_secs(1);
 /// A shorter wait is not explained, because each new text causes a new schedule.
 const WAIT_REASON_DELAY: Duration = Duration::from_secs(10);
 
-impl ReleaseMachine<'_> {
+impl RolloutStep<'_> {
     pub(super) fn roll_out(&mut self) {
         if self.state.phase == Phase::RollingOut {
             self.start_rollout();
@@ -158,7 +158,8 @@ impl ReleaseMachine<'_> {
     /// Returns the watch of the running release, if it has not worked yet and its predecessor can return.
     fn unproven_watch(&self) -> Option<&CrashWatch> {
         let watch = self.state.watch.as_ref()?;
-        let is_unproven = self.outcome(&watch.version).is_none() && !self.rollout.trial.is_irreversible();
+        let is_unproven =
+            self.rollout.outcome(&watch.version).is_none() && !self.rollout.trial.is_irreversible();
         // A release that only stops or scales services has nothing to prove.
         let has_changes = !self
             .rollout
@@ -226,9 +227,9 @@ impl ReleaseMachine<'_> {
             let updated_at = period_start(rollout.updated_at.get(host).copied(), now);
             rollout.updated_at.insert(host.clone(), updated_at);
             // A worker may hang until its start timeout.
-            let skips_workers = !needed.is_empty() && self.has_elapsed(updated_at, REPAIR_TIMEOUT);
+            let skips_workers = !needed.is_empty() && self.clock.has_elapsed(updated_at, REPAIR_TIMEOUT);
             let awaited = if skips_workers { &needed } else { &change.changed };
-            let readiness = self.readiness(host, |service| {
+            let readiness = self.input.readiness(host, |service| {
                 let mut instances = ignored
                     .iter()
                     .filter_map(|failure| failure.verdict.cause.instance());
@@ -262,7 +263,7 @@ impl ReleaseMachine<'_> {
         !holding.is_empty()
     }
 
-    fn are_updated_nodes_ready(&mut self, rollout: &Rollout) -> bool {
+    fn are_updated_nodes_ready(&self, rollout: &Rollout) -> bool {
         let input = self.input;
         let mut reachable = rollout
             .updated_nodes
@@ -272,7 +273,7 @@ impl ReleaseMachine<'_> {
             rollout
                 .ready_since
                 .get(host)
-                .is_some_and(|since| self.has_elapsed(*since, MIN_READY_TIME))
+                .is_some_and(|since| self.clock.has_elapsed(*since, MIN_READY_TIME))
         })
     }
 
@@ -283,12 +284,17 @@ impl ReleaseMachine<'_> {
         let pending = self.input.nodes.iter().filter(|(host, node)| {
             node.is_up
                 && !rollout.updated_nodes.contains_key(*host)
-                && (is_superseded(host) || changed.iter().any(|service| self.is_placed(service, host)))
+                && (is_superseded(host)
+                    || changed
+                        .iter()
+                        .any(|service| self.network.is_placed(service, host)))
         });
         let mut hosts = Vec::from_iter(pending.map(|(host, _)| host.clone()));
         // A changed data store precedes its clients. Otherwise the first node should test as many services as possible.
         hosts.sort_by_cached_key(|host| {
-            let services = changed.iter().filter(|service| self.is_placed(service, host));
+            let services = changed
+                .iter()
+                .filter(|service| self.network.is_placed(service, host));
             let changes_data = services.clone().any(|name| {
                 self.rollout
                     .service(&rollout.to, name)
@@ -298,7 +304,7 @@ impl ReleaseMachine<'_> {
                 is_superseded(host),
                 changes_data,
                 services.count(),
-                self.data_node() == Ok(host),
+                self.view().data_node() == Ok(host),
             ))
         });
         hosts
@@ -313,28 +319,33 @@ impl ReleaseMachine<'_> {
             .filter_map(|host| self.input.previous_entry(host, service));
         match healthy.next() {
             None => 1,
-            Some(_) if self.is_replicated_service(service) => 1,
+            Some(_) if self.view().is_replicated_service(service) => 1,
             Some(entry) if entry.surge => usize::MAX,
-            Some(_) => (self.placed_node_count(service) / 2).max(1),
+            Some(_) => (self.network.placed_node_count(service) / 2).max(1),
         }
     }
 
     fn update_next_nodes(&mut self, rollout: &mut Rollout, changed: &BTreeSet<String>, pending: &[String]) {
         let mut batch: Vec<&String> = Vec::new();
-        for host in pending.iter().filter(|host| self.has_images(host, &rollout.to)) {
-            if self.replica_wait_reason(host, changed).is_some() {
+        for host in pending
+            .iter()
+            .filter(|host| self.view().has_images(host, &rollout.to))
+        {
+            if self.view().replica_wait_reason(host, changed).is_some() {
                 continue;
             }
             let has_capacity = |service: &String| {
                 batch
                     .iter()
-                    .filter(|other| self.is_placed(service, other))
+                    .filter(|other| self.network.is_placed(service, other))
                     .count()
                     < self.max_parallel_nodes(rollout, service)
             };
-            let mut services = changed.iter().filter(|service| self.is_placed(service, host));
+            let mut services = changed
+                .iter()
+                .filter(|service| self.network.is_placed(service, host));
             if batch.is_empty()
-                || self.are_changed_replicas_down(host, changed)
+                || self.view().are_changed_replicas_down(host, changed)
                 || !rollout.updated_nodes.is_empty() && services.all(has_capacity)
             {
                 batch.push(host);
@@ -342,8 +353,8 @@ impl ReleaseMachine<'_> {
         }
         if batch.is_empty() {
             rollout.wait_reason = pending.iter().find_map(|host| {
-                let Some((image, fraction)) = self.missing_image(host, &rollout.to) else {
-                    return self.replica_wait_reason(host, changed);
+                let Some((image, fraction)) = self.view().missing_image(host, &rollout.to) else {
+                    return self.view().replica_wait_reason(host, changed);
                 };
                 Some(format!(
                     "image {image} is not on {host} ({:.0} %) yet",
@@ -364,7 +375,7 @@ impl ReleaseMachine<'_> {
     /// deployed: those that visitors need, or all of them in a mere copy.
     fn services_to_prove(&self, version: &str, is_copy: bool) -> BTreeSet<String> {
         let services = self.rollout.services(version);
-        let selected = services.filter(|(name, service)| is_copy || self.is_public(name, service));
+        let selected = services.filter(|(name, service)| is_copy || self.view().is_public(name, service));
         let needed = selected.flat_map(|(name, _)| {
             let needed = dependencies(self.rollout.release(version), name);
             needed.into_iter().chain([name.as_str()])
@@ -379,7 +390,7 @@ impl ReleaseMachine<'_> {
             let nodes = rollout
                 .ready_since
                 .iter()
-                .filter(|(host, _)| self.is_placed(service, host));
+                .filter(|(host, _)| self.network.is_placed(service, host));
             Some(latest.max(nodes.map(|(_, since)| *since).min()?))
         })
     }

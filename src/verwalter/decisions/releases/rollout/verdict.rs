@@ -12,15 +12,20 @@ use verwalter_model::application::verdict::{FailureCause, ReleaseVerdict, Rollba
 use super::judge::REPAIR_TIMEOUT;
 use super::rollback::ReleaseChange;
 use super::stability::Stabilization;
-use super::{FailedRelease, Phase};
-use crate::releases::ReleaseMachine;
+use super::{FailedRelease, Phase, RolloutRecords, RolloutStep};
 
 /// A failure that starts within this time after the verdict still counts against the release.
 const WATCH_PERIOD: Duration = Duration::from_secs(180);
 /// A rollback names the backup once an instance has been starting for this long.
 const SLOW_ROLLBACK_SECS: u32 = 15;
 
-impl ReleaseMachine<'_> {
+impl RolloutRecords {
+    pub fn outcome(&self, version: &str) -> Option<ApplicationReleaseOutcome> {
+        self.results.get(version).map(|result| result.result)
+    }
+}
+
+impl RolloutStep<'_> {
     /// Returns the reason for display, which is empty without a `verdict`.
     pub(super) fn record_result(
         &mut self,
@@ -117,7 +122,7 @@ impl ReleaseMachine<'_> {
         let veto = self.verdict(version).and_then(|verdict| verdict.veto.as_ref());
         let is_provisional =
             !self.rollout.trial.has_worked && matches!(veto, Some(RollbackVeto::Migration { .. }));
-        version == self.state.running && self.outcome(version).is_some() && !is_provisional
+        version == self.state.running && self.rollout.outcome(version).is_some() && !is_provisional
     }
 
     /// Returns whether a newer release has begun. Its jobs can lock or change the data, so `version` is not judged.
@@ -126,13 +131,10 @@ impl ReleaseMachine<'_> {
             && matches!(self.state.phase, Phase::Preparing { .. } | Phase::RollingOut)
     }
 
-    pub fn outcome(&self, version: &str) -> Option<ApplicationReleaseOutcome> {
-        self.rollout.results.get(version).map(|result| result.result)
-    }
-
     /// Returns whether `version` has been cancelled, superseded or rolled back.
     pub(super) fn is_abandoned(&self, version: &str) -> bool {
-        self.outcome(version)
+        self.rollout
+            .outcome(version)
             .is_some_and(|outcome| !matches!(outcome, Deployed | Unstable))
     }
 
@@ -207,7 +209,7 @@ impl ReleaseMachine<'_> {
         let mut others = self.rollout.results.keys().filter(|other| *other != version);
         // A second rollback would not undo the first one, but go further back.
         let can_roll_back = is_newest
-            && !self.is_copy()
+            && self.settings.copy_of.is_none()
             && self.rollback_target().is_none()
             && others.any(|other| self.is_deployed(other));
         let has_failed_before = self.rollout.roots.had_failure()
@@ -264,7 +266,7 @@ impl ReleaseMachine<'_> {
                     _ => result.reason.clone().unwrap_or_default(),
                 };
                 let newest = &self.state.candidate;
-                let rollback = match self.rollback_target().and(self.outcome(newest)) {
+                let rollback = match self.rollback_target().and(self.rollout.outcome(newest)) {
                     Some(RolledBack) => format!(", and the rollback {newest} has failed"),
                     _ => String::new(),
                 };
@@ -283,7 +285,7 @@ impl ReleaseMachine<'_> {
             return;
         };
         let is_slow = self.rollout.services(&self.state.candidate).any(|(name, _)| {
-            let counts = self.cluster_counts(name);
+            let counts = self.input.cluster_counts(name);
             counts.failing > 0 || counts.starting_secs >= SLOW_ROLLBACK_SECS
         });
         // The rollback's own backup has the migrated data.
@@ -310,7 +312,7 @@ impl ReleaseMachine<'_> {
         if self.state.rollout.is_some() || self.state.running.is_empty() {
             return;
         }
-        let change = self.watched_change();
+        let change = self.advance_watch();
         let changed = change
             .as_ref()
             .map(|change| change.changed.clone())
@@ -327,7 +329,7 @@ impl ReleaseMachine<'_> {
     }
 
     /// Ends the watch of the running release when its time is up. A failure that has begun in time extends it.
-    fn watched_change(&mut self) -> Option<ReleaseChange> {
+    fn advance_watch(&mut self) -> Option<ReleaseChange> {
         let watch = self.state.watch.take();
         let mut watch = watch.filter(|watch| self.rollout.releases.contains_key(&watch.previous))?;
         watch.since = watch.since.min(self.now);
@@ -336,7 +338,7 @@ impl ReleaseMachine<'_> {
             false => WATCH_PERIOD + REPAIR_TIMEOUT,
         };
         if self.has_verdict(&watch.version)
-            && (self.has_successor(&watch.version) || self.has_elapsed(watch.since, period))
+            && (self.has_successor(&watch.version) || self.clock.has_elapsed(watch.since, period))
         {
             return None;
         }
