@@ -4,6 +4,7 @@
 //! results in a schedule. A custom scheduler calls the same code through `toolbox/applications`.
 
 mod input;
+mod last_step;
 mod members;
 mod stored;
 
@@ -17,12 +18,13 @@ use verwalter_model::application::status::{
 };
 use verwalter_model::application::variables::{NETWORK_ROLE, NETWORK_TEMPLATE, NetworkMember};
 
+use self::last_step::LastStep;
 use self::members::Memberships;
 use self::stored::{StoredApplication, networks};
 use crate::json::{decode, encode_public, fields, items};
 use crate::placement::{Pin, Placer, Resource, Resources, SpreadRequest, scheduled_instances};
 use crate::releases;
-use crate::releases::output::{ApplicationSchedule, StepEffects};
+use crate::releases::output::StepEffects;
 use crate::releases::placement::{PlacementRequest, ServicePlacement};
 
 const MAX_RECENT_CHANGES: usize = 20;
@@ -37,11 +39,6 @@ pub const MISSING_SCHEDULER_ERROR: &str = "scheduler/v1/main.lua does not exist;
 #[derive(Default)]
 pub struct ApplicationScheduler {
     last_steps: BTreeMap<String, LastStep>,
-}
-
-struct LastStep {
-    schedule: ApplicationSchedule,
-    result: StepResult,
 }
 
 /// One application's contribution to a schedule.
@@ -205,12 +202,32 @@ impl SchedulerRun<'_> {
         }
         let stored = StoredApplication::read(self.parent, name);
         // A rollback of the schedule or another leader's schedule outdates the last step.
-        let previous = match last.take().filter(|last| last.result.stored == stored) {
-            Some(last) => last.schedule,
+        let earlier = last.take().filter(|last| last.result.stored == stored);
+        let previous = match &earlier {
+            Some(earlier) => earlier.output.schedule.clone(),
             None => stored.decode()?,
         };
         let input = self.step_input(name, &stored, previous)?;
-        let output = releases::step(&input, &mut |request| self.place_service(name, request))?;
+        let mut responses = BTreeMap::new();
+        if let Some(earlier) = earlier.filter(|earlier| earlier.is_repeated_by(&input)) {
+            // The services reserve their resources in every run, and the placer may move them.
+            let mut has_moved = false;
+            for (request, before) in &earlier.placements {
+                let placement = self.place_service(name, request);
+                has_moved |= placement != *before;
+                responses.insert(request.service.clone(), placement);
+            }
+            if !has_moved {
+                return Ok(last.insert(earlier).result.clone());
+            }
+        }
+        let mut placements = Vec::new();
+        let output = releases::step(&input, &mut |request| {
+            let placement = responses.remove(&request.service);
+            let placement = placement.unwrap_or_else(|| self.place_service(name, request));
+            placements.push((request.clone(), placement.clone()));
+            placement
+        })?;
         if output.keeps_previous {
             let mut result = self.keep_previous(name);
             result.stored.state = json!(output.schedule.state);
@@ -219,10 +236,12 @@ impl SchedulerRun<'_> {
         let result = StepResult {
             stored: StoredApplication::encode(&output.schedule),
             status: encode_public(&output.status),
-            effects: output.effects,
+            effects: output.effects.clone(),
         };
         *last = Some(LastStep {
-            schedule: output.schedule,
+            input,
+            output,
+            placements,
             result: result.clone(),
         });
         Ok(result)

@@ -58,6 +58,10 @@ impl StoredApplication {
         }
     }
 
+    pub fn has_rollout(&self) -> bool {
+        self.rollout["from"] != self.rollout["to"]
+    }
+
     pub fn decode(&self) -> Result<ApplicationSchedule, String> {
         let roles = self
             .roles

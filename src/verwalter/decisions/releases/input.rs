@@ -17,7 +17,7 @@ use super::output::ApplicationSchedule;
 use super::process::{ScheduledRelease, VariableSets};
 use super::rollout::migrate;
 
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Deserialize)]
 #[serde(default)]
 pub struct StepInput {
     pub name: String,
@@ -49,7 +49,7 @@ pub struct StepInput {
 }
 
 /// A node of the cluster, with its report about the application.
-#[derive(Debug, Clone, Default, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Deserialize)]
 #[serde(default)]
 pub struct ObservedNode {
     pub id: String,
@@ -73,7 +73,7 @@ pub struct ObservedNode {
     pub requests: RequestReport,
 }
 
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NetworkMembership {
     /// The third byte of the node's addresses.
@@ -88,7 +88,7 @@ pub struct NetworkMembership {
 }
 
 /// The variables of a signed release.
-#[derive(Debug, Clone, Default, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Deserialize)]
 #[serde(default)]
 pub struct UploadedRelease {
     pub processes: ScheduledRelease,
@@ -113,7 +113,7 @@ impl UploadedRelease {
 }
 
 /// The arguments of `verwalter action APP` or `verwalter retry APP`.
-#[derive(Debug, Clone, Default, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Deserialize)]
 #[serde(default)]
 pub struct NodeAction {
     pub action: String,

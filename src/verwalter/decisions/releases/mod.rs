@@ -78,7 +78,7 @@ enum Progress {
 }
 
 /// The serialized names must not change, because the leader can have the previous version during an upgrade.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 struct ApplicationRecords {
     #[serde(flatten)]
     rollout: RolloutRecords,

@@ -23,7 +23,7 @@ pub struct StepOutput {
 }
 
 /// The parts of a schedule that belong to one application.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ApplicationSchedule {
     /// `application_state.applications.APP`
@@ -40,7 +40,7 @@ pub struct ApplicationSchedule {
     pub network: Option<ApplicationNetwork>,
 }
 
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SharedRoleVariables {
     pub template: String,

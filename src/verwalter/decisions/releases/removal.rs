@@ -21,7 +21,7 @@ const STATE_RETENTION: Duration = Duration::from_secs(600);
 /// The time that the nodes get to delete the sandbox, which lithos considers invalid without its bridge.
 const SANDBOX_REMOVAL_PERIOD: Duration = Duration::from_secs(5);
 
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Presence {
     /// The machine ID of the last leader that had the sandbox.
@@ -36,7 +36,7 @@ pub struct Presence {
     retained: Option<Box<RetainedState>>,
 }
 
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 struct RetainedState {
     removed_at: UnixTime,
     #[serde(rename = "records")]

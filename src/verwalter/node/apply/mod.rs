@@ -197,13 +197,10 @@ impl ScheduleApplier {
         scheduler_output: Option<String>,
         now: MonotonicTime,
     ) {
-        let roles = roles_for_node(
-            schedule.data(),
-            &self.settings.hostname,
-            &UtcDateTime::now().to_string(),
-        );
         let old = self.target.as_ref().map(|order| &order.schedule.stamp().hash);
         if old != Some(&schedule.stamp().hash) {
+            let time = UtcDateTime::now().to_string();
+            let roles = roles_for_node(schedule.data(), &self.settings.hostname, &time);
             self.set_schedule_with_roles(schedule, roles, scheduler_output, now);
         }
     }
@@ -538,6 +535,10 @@ impl ScheduleApplier {
         self.journal.role_started(&deployment, role, &variables);
         let restored_schedule = source.full_schedule.as_ref().map(canonical::to_json);
         let mut input = canonical::to_json(&variables);
+        // The built-in templates do not read the schedule, which grows with every application.
+        if BuiltinTemplate::selected_by(&variables).is_some() {
+            return Ok(input.into_bytes());
+        }
         // Append one more field to the serialized JSON object by replacing its closing brace with a comma.
         // This is valid because the object is never empty: it always contains `role`.
         input.pop();

@@ -15,7 +15,7 @@ use crate::releases::{ApplicationView, period_start};
 
 const STALE_AFTER_INTERVALS: u32 = 3;
 
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct BackupRecords {
     pub enabled_since: Option<UnixTime>,

@@ -19,7 +19,7 @@ use crate::releases::{ApplicationView, Changes};
 /// A node reports files that were copied to it within this time.
 const REPORT_DELAY: Duration = Duration::from_secs(4);
 
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct DataNodeRecord {
     pub host: String,

@@ -34,7 +34,7 @@ use crate::releases::process::ScheduledProcess;
 use crate::releases::rollout::{PendingRelease, Phase};
 use crate::releases::{ApplicationView, Changes};
 
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct PendingDataOperation {
     pub operation: DataOperation,
     target_id: String,

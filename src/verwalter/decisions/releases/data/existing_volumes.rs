@@ -14,7 +14,7 @@ use crate::releases::{Progress, period_start};
 /// A node whose sandbox has no data directory never reports one.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(15);
 
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ExistingVolumes {
     requested_at: Option<UnixTime>,

@@ -10,7 +10,7 @@ use super::{DataRecords, DataStep};
 use crate::releases::ApplicationView;
 
 /// The identity of the replicated volumes on one node.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ReplicaRecord {
     number: usize,
     /// The machine ID, which changes when the node is reinstalled.

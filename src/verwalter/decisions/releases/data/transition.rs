@@ -24,7 +24,7 @@ const BACKUP_RELEASE_RETENTION: Duration = Duration::from_secs(7 * DAY_SECS);
 /// The manifest of each retained release is part of the scheduler's input.
 const MAX_BACKUP_RELEASES: usize = 100;
 
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct DataReservation {
     pub operation: DataOperation,
     pub renewed_at: UnixTime,

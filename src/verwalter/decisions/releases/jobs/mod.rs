@@ -19,7 +19,7 @@ use crate::releases::output::StepEffects;
 use crate::releases::rollout::{ReleaseState, RolloutRecords};
 use crate::releases::{ApplicationView, Changes, StepClock};
 
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct JobRecords {
     /// The latest run of each job and scheduled command.

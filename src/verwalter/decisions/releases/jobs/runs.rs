@@ -21,7 +21,7 @@ use crate::releases::{ApplicationView, Changes, period_start};
 /// A run is lost if its node is up but has not reported it for this long.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(45);
 
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct JobRun {
     pub version: String,

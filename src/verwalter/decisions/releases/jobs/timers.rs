@@ -17,7 +17,7 @@ const MAX_CLOCK_SKEW: Duration = Duration::from_secs(300);
 /// A run that is late by this much raises an alert.
 const OVERDUE_AFTER: Duration = Duration::from_secs(60);
 
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct CommandTimer {
     pub schedule: String,

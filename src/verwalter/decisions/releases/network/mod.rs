@@ -23,7 +23,7 @@ use crate::releases::output::StepEffects;
 use crate::releases::rollout::{ReleaseState, RolloutRecords};
 use crate::releases::{ApplicationView, Changes, StepClock};
 
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NetworkRecords {
     /// The machine ID of each node that has created the application's network.

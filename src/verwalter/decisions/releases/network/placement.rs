@@ -19,7 +19,7 @@ const RETURN_DELAY: Duration = Duration::from_secs(60);
 /// Chooses the nodes of one service.
 pub type ServicePlacer<'a> = &'a mut dyn FnMut(&PlacementRequest) -> ServicePlacement;
 
-#[derive(Debug, Default, Serialize)]
+#[derive(Debug, Clone, Default, Serialize)]
 pub struct PlacementRequest {
     pub service: String,
     pub instances: u32,
@@ -38,7 +38,7 @@ pub struct PlacementRequest {
 }
 
 /// Numbers of instances by node.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, PartialEq)]
 pub struct ServicePlacement {
     /// Includes the instances that stay on an unreachable node.
     pub placed: BTreeMap<String, u32>,
@@ -46,7 +46,7 @@ pub struct ServicePlacement {
     pub serving: BTreeMap<String, u32>,
 }
 
-#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum VacatedNode {
     Away,

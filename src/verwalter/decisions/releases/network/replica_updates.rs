@@ -21,7 +21,7 @@ use crate::releases::{ApplicationView, period_start};
 const MIN_READY_TIME: Duration = Duration::from_secs(5);
 
 /// The latest restart of a service's replica, until that replica is stable.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ReplicaRestart {
     host: String,
     ready_since: Option<UnixTime>,

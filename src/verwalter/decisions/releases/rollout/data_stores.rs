@@ -18,7 +18,7 @@ use crate::releases::process::{ScheduledProcess, ScheduledRelease};
 use crate::releases::{ApplicationView, period_start};
 
 /// The image with which a service on the data node is ready, or has been stable.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ReadyImage {
     image: String,
     since: UnixTime,
@@ -27,7 +27,7 @@ pub struct ReadyImage {
 }
 
 /// The definition with which a data store was last stable. Its files may have the format of that image.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct StableDataStore {
     version: String,

@@ -18,7 +18,7 @@ const MINUTE: Duration = Duration::from_secs(60);
 
 /// A period without progress. Each step adds at most one minute, so that neither a clock jump nor a long time
 /// without a leader fails a release.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Stall {
     /// A summary of the progress, whose change ends the period.

@@ -20,7 +20,7 @@ use crate::releases::process::{ScheduledProcess, ScheduledRelease};
 const UNRECORDED_STATUS: u16 = 300;
 
 /// The fields that implied the phase before 0.14. A step that passes the state on without loading it keeps them.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct PhaseFields {
     failure: Option<String>,
     candidate_since: Option<UnixTime>,
@@ -28,7 +28,7 @@ pub struct PhaseFields {
     stability: Option<Stability>,
 }
 
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 struct Stability {
     version: String,
@@ -37,7 +37,7 @@ struct Stability {
 }
 
 /// A leader of 0.16 kept this record while it could still undo a rollback.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ReversibleRollback {
     abandoned: String,

@@ -143,7 +143,7 @@ pub struct FailedRelease {
     pub reason: String,
 }
 
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Rollout {
     #[serde(skip)]
@@ -172,14 +172,14 @@ pub struct Rollout {
     pub wait_reason: Option<String>,
 }
 
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct SupersededNode {
     pub version: String,
     pub errors: u32,
 }
 
 /// The period from the end of a rollout until three minutes after its verdict.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct CrashWatch {
     pub version: String,
@@ -192,7 +192,7 @@ pub struct CrashWatch {
 }
 
 /// The records that are stored in every phase.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RolloutRecords {
     /// The releases in use, which a new leader may not have received.

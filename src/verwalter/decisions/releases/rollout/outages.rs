@@ -14,7 +14,7 @@ use crate::releases::process::dependencies;
 /// The time that services get to leave their crash loop after a dependency has returned.
 pub const RECOVERY_PERIOD: Duration = Duration::from_secs(30);
 
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct DependencyOutage {
     pub service: String,
     ended_at: Option<UnixTime>,

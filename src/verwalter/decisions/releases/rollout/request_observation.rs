@@ -27,7 +27,7 @@ const MIN_INCREASE_FACTOR: u64 = 3;
 const SUFFICIENT_INCREASE: u64 = 40;
 const MIN_FAILURES: u64 = 10;
 
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RequestObservation {
     version: String,

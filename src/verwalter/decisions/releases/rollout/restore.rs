@@ -9,7 +9,7 @@ use super::{Phase, RolloutStep};
 use crate::releases::process::{ScheduledRelease, VariableSets};
 
 /// The release that an operation installs together with its data.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PendingRelease {
     pub processes: ScheduledRelease,

@@ -35,7 +35,7 @@ const FIRST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The time in which a busy node must begin a check.
 const NODE_TIMEOUT: Duration = Duration::from_secs(20);
 
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RootRecords {
     pub is_enabled: bool,
@@ -63,7 +63,7 @@ pub struct RootRecords {
     pub warnings: Vec<String>,
 }
 
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 struct RootCheck {
     request: RootCheckRequest,
     #[serde(default)]

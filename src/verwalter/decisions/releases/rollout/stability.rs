@@ -19,7 +19,7 @@ use crate::releases::period_start;
 const ROLLBACK_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The progress of the running release. It continues while a newer release runs its jobs.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Stabilization {
     version: String,

@@ -7,7 +7,7 @@ use super::{FailedRelease, Phase, ReleaseState, Rollout};
 use crate::releases::ApplicationRecords;
 use crate::releases::output::ApplicationSchedule;
 
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct StoredState {
     pub(super) candidate: Option<String>,
@@ -22,7 +22,7 @@ pub struct StoredState {
     pub(in crate::releases) records: ApplicationRecords,
 }
 
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct StoredRollout {
     pub(super) from: Option<String>,

@@ -14,7 +14,7 @@ use crate::releases::period_start;
 use crate::releases::process::dependencies;
 
 /// Describes the release of the latest rollout.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Trial {
     pub has_worked: bool,

@@ -161,7 +161,12 @@ impl Cluster {
         });
         merge(&mut state, &cluster);
         merge(&mut state, &self.input);
-        self.schedule = self.scheduler.run(&state.to_string()).schedule?.into();
+        let outcome = self.scheduler.run(&state.to_string());
+        if let LoadedScheduler::Builtin(_) = self.scheduler {
+            // A new leader has no memory of the last steps, and must come to the same result.
+            assert_eq!(outcome, load(BUILT_IN).run(&state.to_string()));
+        }
+        self.schedule = outcome.schedule?.into();
         self.origin = state["current_id"].take();
         Ok(())
     }
