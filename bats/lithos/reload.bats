@@ -180,6 +180,28 @@ setup() {
     running 1
 }
 
+# bats test_tags=root
+@test "a switch loads only its own sandbox and the rejected ones, unless the master file has changed" {
+    local entry='web: {image: img.v1, config: /config/web.yaml}'
+    switch() { lithos_switch --master "$L/master.yaml" app "$L/new.yaml"; }
+    for name in other rejected; do cp "$L/sandboxes/app.yaml" "$L/sandboxes/$name.yaml"; done
+    echo "$entry" | tee "$L/processes/other.yaml" "$L/new.yaml" | processes
+    start_tree
+    eventually running 2
+    grep -q rejected "$L/run/taken.json"
+
+    echo 'web: [' > "$L/processes/other.yaml"
+    echo "$entry" > "$L/processes/rejected.yaml"
+    switch
+    grep -qF '"problems":{}' "$L/run/taken.json"
+    eventually running 3
+
+    echo '# edited' >> "$L/master.yaml"
+    switch
+    grep -qF other.yaml "$L/run/taken.json"
+    running 3
+}
+
 @test "lithos_switch waits ten seconds for a tree that does not answer, then says so" {
     sleeper web
     echo 'web: {image: img.v1, config: /config/web.yaml}' | processes

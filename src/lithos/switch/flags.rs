@@ -31,8 +31,8 @@ pub const TOOL: CliProgramSpec = CliProgramSpec {
     manual: ManPageContent {
         section: 8,
         description: &[
-            "Validates the new processes file with lithos check, replaces the old one atomically, and reloads \
-             the supervisor (lithos_tree). If the new file is invalid, nothing changes. The command returns \
+            "Validates the new processes file with lithos check, replaces the old one atomically, and makes \
+             the supervisor (lithos_tree) reload this sandbox. If the new file is invalid, nothing changes. The command returns \
              once the supervisor has read the new file.",
             "With --wait, the command exits with 0 once all processes of replaced or removed entries have \
              exited and every new container is ready. A container without a readiness check counts as ready \

@@ -1,5 +1,5 @@
 //! `lithos_switch` deploys a new processes file (the list of services to run) for a sandbox. It validates the
-//! file, installs it, and makes `lithos_tree` reload.
+//! file, installs it, and makes `lithos_tree` reload the sandbox.
 
 pub(super) mod flags;
 mod removal;
@@ -8,7 +8,7 @@ pub(super) mod wait_ready;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::{self, Write};
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::OwnedFd;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Command;
@@ -30,8 +30,8 @@ use crate::instance::origin::ContainerConfigFingerprints;
 use crate::once::SingletonDaemonStateFiles;
 use crate::options::DEFAULT_WAIT_SECS;
 use crate::running::TREE_PROCESS_NAME;
-use crate::tree;
-use crate::tree::configuration::report::{self, ConfigReloadReport};
+use crate::tree::configuration::report;
+use crate::tree::{self, switch_requests};
 
 /// The maximum size of a processes file. The configuration loader rejects larger files.
 const MAX_PROCESSES_FILE_BYTES: u64 = 1 << 20;
@@ -85,14 +85,8 @@ fn run(options: SwitchOptions) -> Result<i32, String> {
     if options.verbose {
         print_stderr(&format!("lithos_switch: replaced {}\n", target.display()));
     }
-    // Wait 2 ms before requesting the reload, so that the reload gets a later timestamp than the file
-    // replacement. Timestamps have millisecond resolution, and a reload with the same timestamp may have read
-    // the old file.
-    let replaced = MonotonicTime::now();
-    let before = report::read(&master.runtime_dir);
-    thread::sleep(Duration::from_millis(2));
-    Ok(match signal_reload(&master, options.verbose) {
-        Ok(Some(tree)) => match wait_for_reload(name, &master, &tree, replaced, before) {
+    Ok(match find_supervisor(&master) {
+        Ok(Some((pid, tree))) => match reload(name, &master, (pid, &tree), options.verbose) {
             Ok(begun) => {
                 warn_about_edited_files(name, &master_path);
                 arrival.map_or(0, |waiter| waiter.wait(&tree, begun))
@@ -253,18 +247,25 @@ fn report_not_applied(reason: &str) -> i32 {
     EXIT_NOT_APPLIED
 }
 
-/// Waits until `lithos_tree` has reloaded, and returns the time at which it started
-/// reading the configuration.
+/// Makes `lithos_tree` reload the sandbox `name`, and returns the time at which it started reading the configuration.
 ///
 /// Fails if `lithos_tree` rejects the sandbox's configuration or does not confirm the reload.
-fn wait_for_reload(
+fn reload(
     name: &str,
     master: &LithosMasterConfig,
-    tree: &OwnedFd,
-    since: MonotonicTime,
-    before: Option<ConfigReloadReport>,
+    (pid, tree): (i32, &OwnedFd),
+    verbose: bool,
 ) -> Result<MonotonicTime, String> {
-    let report = report::wait_for_next(&master.runtime_dir, tree, since, before.as_ref(), RELOAD_TIMEOUT)?;
+    let signal = match switch_requests::create(&master.runtime_dir, pid, name) {
+        true => switch_requests::SIGNAL,
+        false => libc::SIGQUIT,
+    };
+    if verbose {
+        print_stderr(&format!(
+            "lithos_switch: reloading the supervisor (process {pid})\n"
+        ));
+    }
+    let report = report::request(&master.runtime_dir, tree, signal, RELOAD_TIMEOUT)?;
     let problems = report.problems_for(name);
     if problems.is_empty() {
         Ok(report.started_at)
@@ -273,10 +274,8 @@ fn wait_for_reload(
     }
 }
 
-/// Sends the reload signal to `lithos_tree` and returns its pidfd, or `None` if it is not running.
-///
-/// Fails if `lithos_tree` may be running but could not be signalled.
-fn signal_reload(master: &LithosMasterConfig, verbose: bool) -> Result<Option<OwnedFd>, String> {
+/// Returns the PID and a pidfd of `lithos_tree`, or `None` if it is not running. Fails if it may be running.
+fn find_supervisor(master: &LithosMasterConfig) -> Result<Option<(i32, OwnedFd)>, String> {
     let not_running = |reason: &str| {
         let text = "the processes file was replaced and will be used when lithos_tree starts";
         print_stderr(&format!(
@@ -315,18 +314,7 @@ fn signal_reload(master: &LithosMasterConfig, verbose: bool) -> Result<Option<Ow
         Some(TREE_PROCESS_NAME) => {}
         other => return not_running(&format!("process {pid} is {:?}", other.unwrap_or("gone"))),
     }
-    pidfd::send_signal(process.as_fd(), libc::SIGQUIT).map_err(|e| {
-        format!(
-            "the supervisor (process {pid}) cannot be signalled: {e}; run lithos tree --reload as root \
-             to apply the file"
-        )
-    })?;
-    if verbose {
-        print_stderr(&format!(
-            "lithos_switch: reloading the supervisor (process {pid})\n"
-        ));
-    }
-    Ok(Some(process))
+    Ok(Some((pid, process)))
 }
 
 #[cfg(test)]

@@ -1,14 +1,13 @@
 //! Implements `lithos_tree --reload`, which reloads the running supervisor and waits for the result, so that
 //! an init system can report a rejected configuration.
 
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::time::Duration;
 
 use common::daemon::pid_file;
 use sys::pidfd;
 use sys::proc::running_name;
-use sys::time::MonotonicTime;
 
 use super::configuration::report;
 use super::options;
@@ -24,18 +23,7 @@ pub fn reload(master: &Path) -> Result<(), String> {
         options::load(master, None).map_err(|e| format!("cannot reload, nothing was changed: {e}"))?;
     let runtime_dir = &loaded.master.runtime_dir;
     let tree = running_tree(runtime_dir).map_err(|e| format!("cannot reload: {e}"))?;
-    let (requested_at, previous) = (MonotonicTime::now(), report::read(runtime_dir));
-    // Wait before signalling, so that the reload report gets a later timestamp than this request.
-    std::thread::sleep(Duration::from_millis(2));
-    pidfd::send_signal(tree.as_fd(), libc::SIGQUIT)
-        .map_err(|e| format!("cannot signal {TREE_PROCESS_NAME}: {e}; run this command as root"))?;
-    let report = report::wait_for_next(
-        runtime_dir,
-        &tree,
-        requested_at,
-        previous.as_ref(),
-        RELOAD_TIMEOUT,
-    )?;
+    let report = report::request(runtime_dir, &tree, libc::SIGQUIT, RELOAD_TIMEOUT)?;
     let problems: Vec<String> = report.problems.into_values().flatten().collect();
     if problems.is_empty() {
         return Ok(());

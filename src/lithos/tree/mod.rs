@@ -17,6 +17,7 @@ pub(super) mod options;
 mod output_logs;
 pub mod restart_requests;
 mod supervisor;
+pub mod switch_requests;
 pub mod takeover;
 
 use configuration::read::ProcessesFileOverrides;

@@ -19,9 +19,10 @@ use std::time::Duration;
 use common::daemon::worker::{self, ForkedWorkerProcess};
 use sys::time::MonotonicTime;
 
-use self::read::{LoadedNodeConfig, ProcessesFileOverrides, READ_STALLED_MESSAGE};
+use self::read::{LoadedNodeConfig, ProcessesFileOverrides, READ_STALLED_MESSAGE, SandboxSelection};
 use super::HELPER_PROCESS_NAME;
 use super::lifecycle::DesiredDaemonConfig;
+use super::switch_requests;
 use crate::config::LithosMasterConfig;
 
 /// The maximum time that the configuration-loading helper process may go without reporting progress.
@@ -45,7 +46,11 @@ pub type TimestampedNodeConfig = (LoadedNodeConfig, MonotonicTime);
 
 /// Loads the supervisor's configuration in a helper process without blocking the main loop.
 #[derive(Debug, Default)]
-pub struct BackgroundConfigLoader(Option<ConfigLoadJob>);
+pub struct BackgroundConfigLoader {
+    job: Option<ConfigLoadJob>,
+    /// The sandboxes that the current or the next load reads.
+    selection: SandboxSelection,
+}
 
 /// A running helper process that loads the configuration.
 ///
@@ -57,8 +62,6 @@ struct ConfigLoadJob {
     started_at: MonotonicTime,
     /// The time at which the helper is considered hung.
     deadline: MonotonicTime,
-    /// The sandboxes to skip, because earlier helper processes hung or crashed while reading them.
-    hung_sandboxes: BTreeSet<String>,
 }
 
 impl ConfigLoadJob {
@@ -82,16 +85,27 @@ impl BackgroundConfigLoader {
     /// Starts loading the configuration and cancels any load in progress. Returns the result immediately if
     /// no helper process could be started.
     pub fn start(&mut self, source: &SupervisorConfigLoadParams<'_>) -> Option<TimestampedNodeConfig> {
-        self.start_excluding(source, BTreeSet::new())
-    }
-
-    fn start_excluding(
-        &mut self,
-        source: &SupervisorConfigLoadParams<'_>,
-        hung_sandboxes: BTreeSet<String>,
-    ) -> Option<TimestampedNodeConfig> {
         self.cancel();
         let started_at = MonotonicTime::now();
+        let requested = switch_requests::take_all(&source.master.runtime_dir);
+        match (&mut self.selection.only, requested) {
+            (Some(only), Ok(requested)) => only.extend(requested),
+            (only, _) => *only = None,
+        }
+        self.selection.hung.clear();
+        self.start_helper(source, started_at)
+    }
+
+    /// Limits the next load to `sandboxes` and those that are switched until then. `None` selects all sandboxes.
+    pub fn select(&mut self, sandboxes: Option<BTreeSet<String>>) {
+        self.selection.only = sandboxes;
+    }
+
+    fn start_helper(
+        &mut self,
+        source: &SupervisorConfigLoadParams<'_>,
+        started_at: MonotonicTime,
+    ) -> Option<TimestampedNodeConfig> {
         let read = |on_progress: &mut dyn FnMut(&str)| {
             let none = ProcessesFileOverrides::new();
             let mut config = read::read_with_progress(
@@ -99,7 +113,7 @@ impl BackgroundConfigLoader {
                 source.path,
                 &source.active_entries,
                 &none,
-                read::SkippedSandboxes::Hung(&hung_sandboxes),
+                &self.selection,
                 on_progress,
             );
             config
@@ -113,11 +127,10 @@ impl BackgroundConfigLoader {
         });
         match process {
             Ok(process) => {
-                self.0 = Some(ConfigLoadJob {
+                self.job = Some(ConfigLoadJob {
                     process,
                     started_at,
-                    deadline: started_at + READ_STALL_TIMEOUT,
-                    hung_sandboxes,
+                    deadline: MonotonicTime::now() + READ_STALL_TIMEOUT,
                 });
                 None
             }
@@ -130,27 +143,27 @@ impl BackgroundConfigLoader {
 
     /// Returns whether no load is in progress.
     pub fn is_idle(&self) -> bool {
-        self.0.is_none()
+        self.job.is_none()
     }
 
     /// Returns a descriptor that becomes readable when `read_output` should be called.
     pub fn fd(&self) -> Option<BorrowedFd<'_>> {
-        self.0.as_ref().map(|job| job.process.fd())
+        self.job.as_ref().map(|job| job.process.fd())
     }
 
     /// Returns the time at which to call `skip_hung_sandbox`.
     pub fn deadline(&self) -> Option<MonotonicTime> {
-        self.0.as_ref().map(|job| job.deadline)
+        self.job.as_ref().map(|job| job.deadline)
     }
 
     /// Returns whether `pid` is the helper process. Its output may still be unread after it exits.
     pub fn is_helper(&self, pid: i32) -> bool {
-        self.0.as_ref().is_some_and(|job| job.process.pid() == pid)
+        self.job.as_ref().is_some_and(|job| job.process.pid() == pid)
     }
 
     /// Reads the helper's available output. Returns the configuration once loading is complete.
     pub fn read_output(&mut self, source: &SupervisorConfigLoadParams<'_>) -> Option<TimestampedNodeConfig> {
-        let job = self.0.as_mut()?;
+        let job = self.job.as_mut()?;
         let before = job.process.received.len();
         if !job.process.read_output() {
             if job.process.received.len() > before {
@@ -174,12 +187,11 @@ impl BackgroundConfigLoader {
         &mut self,
         source: &SupervisorConfigLoadParams<'_>,
     ) -> Option<TimestampedNodeConfig> {
-        let failed_job = self.0.take()?;
+        let failed_job = self.job.take()?;
         let (name, started_at) = (failed_job.last_sandbox_name(), failed_job.started_at);
-        let mut hung_sandboxes = failed_job.hung_sandboxes;
         failed_job.process.kill();
-        if name.is_some_and(|name| hung_sandboxes.insert(name)) {
-            self.start_excluding(source, hung_sandboxes)
+        if name.is_some_and(|name| self.selection.hung.insert(name)) {
+            self.start_helper(source, started_at)
         } else {
             let reason = format!("the sandboxes directory {READ_STALLED_MESSAGE}");
             Some((LoadedNodeConfig::broken(reason), started_at))
@@ -188,7 +200,7 @@ impl BackgroundConfigLoader {
 
     /// Cancels the load in progress, if any.
     pub fn cancel(&mut self) {
-        if let Some(job) = self.0.take() {
+        if let Some(job) = self.job.take() {
             job.process.kill();
         }
     }

@@ -38,6 +38,8 @@ use crate::{history, image, policy};
 /// file's name.
 pub const READ_STALLED_MESSAGE: &str =
     "cannot be read: its file system is not responding, or the process that reads it crashed";
+/// The reading of a sandbox that was not selected. It keeps its active entries as an invalid one does, but has no problem.
+pub const NOT_SELECTED: &str = "the sandbox was not read";
 
 /// The result of loading all sandboxes, processes files and container files of a node.
 #[derive(Debug, Serialize, Deserialize)]
@@ -111,25 +113,29 @@ pub fn read(
     alternates: &ProcessesFileOverrides,
     only: Option<&str>,
 ) -> LoadedNodeConfig {
+    let selection = SandboxSelection {
+        only: only.map(|name| [name.into()].into()),
+        hung: BTreeSet::new(),
+    };
     read_with_progress(
         master,
         master_path,
         active_entries,
         alternates,
-        only.map_or(SkippedSandboxes::None, SkippedSandboxes::AllExcept),
+        &selection,
         &mut |_| {},
     )
 }
 
-#[derive(Clone, Copy)]
-pub enum SkippedSandboxes<'a> {
-    None,
+/// The sandboxes to read. By default, these are all.
+#[derive(Debug, Default)]
+pub struct SandboxSelection {
+    pub only: Option<BTreeSet<String>>,
     /// Reading these sandboxes has blocked, which is reported as their problem.
-    Hung(&'a BTreeSet<String>),
-    AllExcept(&'a str),
+    pub hung: BTreeSet<String>,
 }
 
-/// Reads the configuration like `read`, but not the `skipped` sandboxes. Calls `on_progress` with
+/// Reads the configuration like `read`, for a `selection` of the sandboxes. Calls `on_progress` with
 /// the current sandbox's name before reading its sandbox file, and again before each entry of its processes
 /// file.
 pub fn read_with_progress(
@@ -137,14 +143,14 @@ pub fn read_with_progress(
     master_path: &Path,
     active_entries: &BTreeMap<&str, &DesiredDaemonConfig>,
     alternates: &ProcessesFileOverrides,
-    skipped: SkippedSandboxes<'_>,
+    selection: &SandboxSelection,
     on_progress: &mut dyn FnMut(&str),
 ) -> LoadedNodeConfig {
     let mut reader = ConfigFilesReader {
         master,
         master_path,
         alternates,
-        skipped,
+        selection,
         on_progress,
         containers: BTreeMap::new(),
         origins: BTreeMap::new(),
@@ -213,7 +219,7 @@ struct ConfigFilesReader<'a> {
     master: &'a LithosMasterConfig,
     master_path: &'a Path,
     alternates: &'a ProcessesFileOverrides,
-    skipped: SkippedSandboxes<'a>,
+    selection: &'a SandboxSelection,
     on_progress: &'a mut dyn FnMut(&str),
     /// A cache of the container files read so far.
     containers: BTreeMap<ContainerFileCacheKey, Result<LoadedContainerFile, String>>,
@@ -235,8 +241,13 @@ impl ConfigFilesReader<'_> {
     }
 
     fn read_sandbox(&mut self, name: &str, path: &Path) -> ConfigReadResult<DaemonConfigReadResults> {
-        if matches!(self.skipped, SkippedSandboxes::AllExcept(only) if only != name) {
-            return ConfigReadResult::Broken(format!("sandbox {name} was not read"));
+        if self
+            .selection
+            .only
+            .as_ref()
+            .is_some_and(|only| !only.contains(name))
+        {
+            return ConfigReadResult::Broken(NOT_SELECTED.into());
         }
         match self.read_entries(name, path) {
             Ok(entries) => ConfigReadResult::Good(entries),
@@ -245,7 +256,7 @@ impl ConfigFilesReader<'_> {
     }
 
     fn read_entries(&mut self, name: &str, path: &Path) -> Result<DaemonConfigReadResults, String> {
-        if matches!(self.skipped, SkippedSandboxes::Hung(names) if names.contains(name)) {
+        if self.selection.hung.contains(name) {
             return Err(format!(
                 "a configuration file {READ_STALLED_MESSAGE}; check the file systems that hold its sandbox file, \
                  processes file and images, then reload"
@@ -566,7 +577,7 @@ mod tests {
             &path,
             &none,
             &same,
-            SkippedSandboxes::None,
+            &SandboxSelection::default(),
             &mut |name| names.push(name.to_string()),
         );
         assert_eq!(names, ["app", "app"], "the sandbox and its entry");
@@ -581,7 +592,10 @@ mod tests {
             &path,
             &none,
             &same,
-            SkippedSandboxes::Hung(&["app".to_string()].into()),
+            &SandboxSelection {
+                only: None,
+                hung: ["app".to_string()].into(),
+            },
             &mut |_| panic!("it is read"),
         );
         let ConfigReadResult::Good(all) = read.readings else {

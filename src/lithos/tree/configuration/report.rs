@@ -11,9 +11,10 @@ use std::time::{Duration, Instant};
 
 use serde_derive::{Deserialize, Serialize};
 use sys::fs::replace;
-use sys::poll;
 use sys::time::MonotonicTime;
+use sys::{pidfd, poll};
 
+use super::read::NOT_SELECTED;
 use crate::tree::lifecycle::{ConfigReadResult, DaemonConfigReadResults, SandboxConfigReadResults};
 
 /// The maximum size of a report file. Larger files are ignored.
@@ -59,19 +60,25 @@ pub fn read(runtime: &Path) -> Option<ConfigReloadReport> {
     serde_json::from_slice(&std::fs::read(path).ok()?).ok()
 }
 
-/// Waits for a report that differs from `previous` and whose reload started after `since`.
-/// `tree` is a pidfd of `lithos_tree`.
-pub fn wait_for_next(
+/// Sends a reload `signal` to `lithos_tree`, whose pidfd is `tree`. Waits for the report of a reload that has started
+/// after this call.
+pub fn request(
     runtime: &Path,
     tree: &OwnedFd,
-    since: MonotonicTime,
-    previous: Option<&ConfigReloadReport>,
+    signal: i32,
     timeout: Duration,
 ) -> Result<ConfigReloadReport, String> {
+    let since = MonotonicTime::now();
+    let previous = read(runtime);
+    // Timestamps have millisecond resolution, and a reload with the same timestamp may have read the old files.
+    std::thread::sleep(Duration::from_millis(2));
+    pidfd::send_signal(tree.as_fd(), signal).map_err(|e| {
+        format!("the supervisor cannot be signalled: {e}; run `lithos tree --reload` as root")
+    })?;
     let deadline = Instant::now() + timeout;
     while Instant::now() < deadline {
         if let Some(report) =
-            read(runtime).filter(|report| report.started_at > since && Some(report) != previous)
+            read(runtime).filter(|report| report.started_at > since && Some(report) != previous.as_ref())
         {
             return Ok(report);
         }
@@ -121,6 +128,7 @@ fn sandbox_errors(
     sandbox: &ConfigReadResult<DaemonConfigReadResults>,
 ) -> Box<dyn Iterator<Item = &String> + '_> {
     match sandbox {
+        ConfigReadResult::Broken(text) if text == NOT_SELECTED => Box::new(std::iter::empty()),
         ConfigReadResult::Broken(text) => Box::new(std::iter::once(text)),
         ConfigReadResult::Good(entries) => Box::new(entries.values().filter_map(|entry| match entry {
             ConfigReadResult::Broken(text) => Some(text),

@@ -12,11 +12,15 @@ use crate::tree::lifecycle::{DaemonConfigLookupResult, SandboxConfigReadResults,
 impl NodeContainerSupervisor {
     /// Removes the unneeded layers of all entries. An entry whose configuration is unreadable keeps its layers.
     pub(super) fn remove_all_unused_layers(&mut self, readings: &SandboxConfigReadResults) {
-        self.removed_entries.clear();
+        let look_up = |key: &str| look_up_entry(readings, key);
+        self.removed_entries
+            .retain(|key| matches!(look_up(key), DaemonConfigLookupResult::Unreadable));
         let keys = layer::entries(&self.master_file.master.scratch_dir);
         for key in keys.unwrap_or_else(|e| self.report_layer_error(&e)) {
-            if matches!(look_up_entry(readings, &key), DaemonConfigLookupResult::Removed) {
-                self.removed_entries.insert(key.clone());
+            match look_up(&key) {
+                DaemonConfigLookupResult::Unreadable => continue,
+                DaemonConfigLookupResult::Removed => _ = self.removed_entries.insert(key.clone()),
+                DaemonConfigLookupResult::Configured(_) => {}
             }
             self.remove_unused_layers(&key);
         }

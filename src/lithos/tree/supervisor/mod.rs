@@ -42,8 +42,8 @@ use super::lifecycle::{
 use super::metrics::SupervisorMetricsPublisher;
 use super::options::{self, LoadedMasterConfigFile};
 use super::output_logs::LogMaintenanceScheduler;
-use super::restart_requests;
 use super::takeover::handover::{STATE_FD, SupervisorReexecSnapshot};
+use super::{restart_requests, switch_requests};
 use crate::log::lines::OutputLineFormatter;
 use crate::log::reopen;
 use crate::tree::freeze_server::FreezeServer;
@@ -275,12 +275,13 @@ impl NodeContainerSupervisor {
         }
         let reload = [libc::SIGHUP, libc::SIGQUIT, libc::SIGUSR1, libc::SIGUSR2];
         let requests_reload = |signal: &i32| reload.contains(signal) && !init::is_shutdown_signal(*signal);
-        if signals.iter().any(requests_reload) {
+        let is_full_reload = signals.iter().any(requests_reload);
+        if is_full_reload || signals.contains(&switch_requests::SIGNAL) {
             if self.lifecycle.is_stopping() {
                 self.journal
                     .info("Ignoring the reload request: the supervisor is shutting down")
             } else {
-                self.reload()
+                self.reload(is_full_reload)
             }
         }
     }
@@ -474,7 +475,13 @@ impl NodeContainerSupervisor {
         // Publish the metrics before writing the report of the configuration reload. `lithos_switch --wait`
         // reads the instance states from the metrics as soon as it sees the report.
         self.publish_metrics();
-        self.write_reload_report(&report::from_read_results(&read.readings, begun));
+        let report = report::from_read_results(&read.readings, begun);
+        self.write_reload_report(&report);
+        // Each switch also retries the rejected sandboxes. It may free an address for them, and its report replaces this
+        // one, for which another switch may still be waiting.
+        let is_complete = self.boot_delay_end.is_none() && !report.problems.contains_key("");
+        self.config_loader
+            .select(is_complete.then(|| report.problems.into_keys().collect()));
         self.execute_actions(actions);
         self.remove_all_unused_layers(&read.readings);
     }
@@ -508,13 +515,14 @@ impl NodeContainerSupervisor {
     /// Reloads or upgrades the supervisor by re-executing its program with the same PID. The new program
     /// inherits the containers, sockets, PID file lock and state.
     ///
-    /// This function returns only on failure. If the master configuration file is unusable, nothing changes.
-    /// If `exec` fails, the current program reloads the configuration itself.
-    fn reload(&mut self) {
+    /// Without `is_full`, the current program only loads the switched sandboxes, unless the master configuration file has
+    /// changed. If that file is unusable, nothing changes. If `exec` fails, the current program loads all sandboxes.
+    fn reload(&mut self, is_full: bool) {
         // Read the master configuration file and create its directories before re-executing the supervisor,
         // while the reload can still be aborted.
         let usable = |(master, text)| options::make_directories(&master).map(|_| text);
         match options::read_master(&self.master_file.path).and_then(usable) {
+            Ok(text) if !is_full && text == self.master_file.text => return self.start_config_load(),
             Ok(text) => self.master_file.text = text,
             Err(e) => {
                 let reason = format!("cannot reload, nothing was changed: {e}");
@@ -533,6 +541,7 @@ impl NodeContainerSupervisor {
             "cannot execute {}: {reason}; the old lithos_tree keeps running with the new configuration",
             self.program.display()
         ));
+        self.config_loader.select(None);
         self.start_config_load();
     }
 

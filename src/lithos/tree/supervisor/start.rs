@@ -32,13 +32,12 @@ use crate::tree::lifecycle::ContainerSupervisionStateMachine;
 use crate::tree::metrics::{self, SupervisorMetricsPublisher};
 use crate::tree::options::{self, TreeOptions};
 use crate::tree::output_logs::LogMaintenanceScheduler;
-use crate::tree::restart_requests;
-use crate::tree::takeover;
 use crate::tree::takeover::handover::{self, SupervisorReexecSnapshot};
+use crate::tree::{restart_requests, switch_requests, takeover};
 use crate::{boot_delay, init, log};
 
 /// The signals that the event loop handles.
-const HANDLED_SIGNALS: [i32; 9] = [
+const HANDLED_SIGNALS: [i32; 10] = [
     libc::SIGCHLD,
     libc::SIGTERM,
     libc::SIGINT,
@@ -48,6 +47,7 @@ const HANDLED_SIGNALS: [i32; 9] = [
     libc::SIGUSR2,
     libc::SIGPWR,
     restart_requests::SIGNAL,
+    switch_requests::SIGNAL,
 ];
 
 /// The maximum time that removing one container's state directory may block the event loop.
