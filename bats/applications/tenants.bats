@@ -14,6 +14,26 @@ teardown_file() { cluster_destroy; }
 setup() { shop_reset; }
 teardown() { shop_report; }
 
+# The kernel gives a rule a new handle whenever the rule is loaded.
+staging_rules() {
+    local prefix
+    prefix=$(sed -n 's/.*default-gateway: "\([0-9]*\.[0-9]*\.\).*/\1/p' cluster/sandboxes/staging.yaml)
+    on beta nft --handle list table inet verwalter | grep -F "$prefix"
+}
+
+@test "a release leaves the nftables rules of another application in place" {
+    local before attempt
+    # The daemon replaces the rules of the load balancer every two minutes, which can affect one attempt.
+    for attempt in first second; do
+        before=$(staging_rules)
+        release "$attempt"
+        [ "$(staging_rules)" = "$before" ] || continue
+        contains "$before" 'dnat ip to'
+        return
+    done
+    false
+}
+
 @test "a release of production completes while staging is in a crash loop" {
     echo 'while ! wget -qO- "$DB_URL/cgi-bin/table?crash" | grep -q .; do sleep 1; done; exit 1' >worker.sh
     release staged staging

@@ -26,6 +26,7 @@ const OBJECT_TABLE: u16 = 1;
 const OBJECT_NAME: u16 = 2;
 const OBJECT_TYPE: u16 = 3;
 const OBJECT_DATA: u16 = 4;
+const OBJECT_USE: u16 = 5;
 const COUNTER_PACKETS: u16 = 2;
 const NFT_OBJECT_COUNTER: u32 = 1;
 /// Size of `struct nfgenmsg`.
@@ -165,7 +166,7 @@ impl NetfilterHook {
 
 impl NetlinkSocket {
     /// Returns the number of packets in a named counter of an `inet` table. Fails with `NotFound` if the table
-    /// or the counter does not exist.
+    /// or the counter does not exist, or if no rule uses the counter, as after `nft flush table`.
     pub fn counted_packets(&mut self, table: &str, counter: &str) -> io::Result<u64> {
         let mut message = nftables_message(GET_OBJECT, libc::NFPROTO_INET as u8, libc::NLM_F_ACK);
         message
@@ -173,13 +174,16 @@ impl NetlinkSocket {
             .put_str(OBJECT_NAME, counter)
             .put_be32(OBJECT_TYPE, NFT_OBJECT_COUNTER);
         let parse = |body: &[u8]| {
-            let data = attribute(body.get(FAMILY_HEADER_BYTES..)?, OBJECT_DATA)?;
-            Some(u64::from_be_bytes(
-                attribute(data, COUNTER_PACKETS)?.try_into().ok()?,
-            ))
+            let attributes = body.get(FAMILY_HEADER_BYTES..)?;
+            let packets = attribute(attribute(attributes, OBJECT_DATA)?, COUNTER_PACKETS)?;
+            let is_used = attribute(attributes, OBJECT_USE)? != [0; 4];
+            Some((u64::from_be_bytes(packets.try_into().ok()?), is_used))
         };
-        let mut counts = self.query("read an nftables counter", message, parse)?;
-        counts.pop().ok_or_else(|| io::ErrorKind::InvalidData.into())
+        match self.query("read an nftables counter", message, parse)?.pop() {
+            Some((packets, true)) => Ok(packets),
+            Some((_, false)) => Err(io::ErrorKind::NotFound.into()),
+            None => Err(io::ErrorKind::InvalidData.into()),
+        }
     }
 
     /// Creates `table`, atomically replacing any table of the same name. If `owned` is true, the kernel

@@ -9,6 +9,7 @@ use std::time::Duration;
 use cluster::WallAndMonotonicClock;
 use common::daemon::executable;
 use sys::fs::{FileLock, lock_waiting};
+use sys::time::UnixTime;
 use verwalter_model::instances::InstancesByRole;
 
 use super::mesh;
@@ -17,9 +18,10 @@ use crate::host::programs::{CADDY, IP, NFT, WG};
 use crate::mesh::wireguard::DEFAULT_MTU;
 use crate::mesh::{LocalMesh, MeshStage, SignedMemberList, clones};
 use crate::network::host_checks::FORWARDING_SYSCTL;
+use crate::network::nft_script::{self, ChainRules};
 use crate::network::ruleset::{self, HostFirewallFacts};
 use crate::network::topology::{NetworkTopology, SavedNetworkState};
-use crate::network::{docker_firewall, host_checks, interfaces, ipv6_relay, isolation, port_forwarding};
+use crate::network::{docker_firewall, host_checks, interfaces, ipv6_relay, load_balancer, port_forwarding};
 use crate::proxy::caddy;
 use crate::render::RoleRenderError;
 use crate::render::builtin_steps::{BuiltinRenderSteps, failed, refused};
@@ -87,6 +89,8 @@ fn configure(
     topology: &NetworkTopology,
 ) -> Result<(), RoleRenderError> {
     let input = steps.session.input;
+    // This check comes first, because a new tunnel lacks the routes of the applications.
+    let has_interfaces = interfaces::has_all_interfaces(topology);
     let mut local_mesh = LocalMesh::load_at_any_stage(&input.storage_dir).map_err(refused)?;
     let has_left_mesh = match local_mesh.take_if(|mesh| mesh.list.stage == MeshStage::Open) {
         Some(old) => mesh::remove(steps, &old, topology).map_err(failed)?,
@@ -115,7 +119,11 @@ fn configure(
     {
         update_container_resolvers(steps);
     }
-    let previous = saved.map(|saved| saved.topology).unwrap_or_default();
+    let saved = saved.unwrap_or_default();
+    let previous = &saved.topology;
+    // A render without a change is a repair, follows a boot or applies a new member list.
+    let may_be_damaged =
+        previous == topology || input.previous_unfinished || has_left_mesh || !has_interfaces;
     let (ip, nft) = (IP.find().map_err(refused)?, NFT.find().map_err(refused)?);
     let peers = interfaces::tunnel_peers(topology);
     if !peers.is_empty() {
@@ -128,12 +136,21 @@ fn configure(
     run_ip(
         steps,
         &ip,
-        &interfaces::cleanup_commands(&previous, topology, has_mesh),
+        &interfaces::cleanup_commands(previous, topology, has_mesh),
     )
     .map_err(failed)?;
-    load_table(steps, &nft, topology, local_mesh, resolvers, &previous).map_err(failed)?;
+    let is_new_table = load_rules(
+        steps,
+        &nft,
+        topology,
+        local_mesh,
+        resolvers,
+        &saved,
+        may_be_damaged,
+    )
+    .map_err(failed)?;
     let own_key = |topology: &NetworkTopology| topology.member(topology.node())?.wireguard_key.clone();
-    let has_changed = peers != interfaces::tunnel_peers(&previous) || own_key(topology) != own_key(&previous);
+    let has_changed = peers != interfaces::tunnel_peers(previous) || own_key(topology) != own_key(previous);
     // wireguard-go reopens its socket whenever it is configured, which loses packets.
     if !has_mesh
         && !peers.is_empty()
@@ -141,7 +158,11 @@ fn configure(
     {
         interfaces::configure_tunnel(steps, &peers).map_err(failed)?;
     }
-    run_ip(steps, &ip, &interfaces::setup_commands(topology, tunnel_mtu)).map_err(failed)?;
+    let commands = interfaces::setup_commands(topology, tunnel_mtu);
+    if !is_new_table && commands == interfaces::setup_commands(previous, tunnel_mtu) {
+        return Ok(());
+    }
+    run_ip(steps, &ip, &commands).map_err(failed)?;
     for (_, _, network) in topology.networks() {
         let bridge = &network.bridge;
         for (path, value) in [
@@ -181,16 +202,19 @@ pub(super) fn run_ip(
     steps.run(ip, &["-batch", &file])
 }
 
-/// Replaces the nftables table and the saved state.
-fn load_table(
+/// Updates nftables in one transaction, and replaces the saved state. Returns whether the whole table was replaced. An
+/// ordinary release changes only the load balancer's chains of its own services.
+fn load_rules(
     steps: &mut BuiltinRenderSteps<'_, '_>,
     nft: &Path,
     topology: &NetworkTopology,
     mesh: Option<LocalMesh>,
     resolvers: BTreeSet<Ipv4Addr>,
-    previous: &NetworkTopology,
-) -> Result<(), String> {
+    saved: &SavedNetworkState,
+    may_be_damaged: bool,
+) -> Result<bool, String> {
     let input = steps.session.input;
+    let previous = &saved.topology;
     let is_forwarding_off = std::fs::read_to_string(FORWARDING_SYSCTL).is_ok_and(|value| value.trim() == "0");
     if is_forwarding_off {
         steps.write_unlogged(FORWARDING_MARKER.as_ref(), "", 0o644)?;
@@ -231,9 +255,26 @@ fn load_table(
         .transpose()
         .map_err(|e| format!("cannot lock {}: {e}; check --storage-dir", lock_path.display()))?;
     let states = instance_states(&input.lithos_metrics);
-    let script = ruleset::table(topology, &host, &states) + &isolation::bridge_table(topology, previous);
-    let file = steps.write_input("ruleset.nft", &script)?;
-    steps.run(nft, &["-f", &file])?;
+    let now = UnixTime::now();
+    let backends = |topology| load_balancer::backends(topology, &states, &BTreeSet::new(), now).chains;
+    let tables = ruleset::missing_tables(topology, previous, &host, may_be_damaged || is_forwarding_off);
+    let is_new_table = tables.is_some();
+    // The daemon keeps the other chains in step with the states of the instances.
+    let loaded = if is_new_table {
+        ChainRules::new()
+    } else {
+        backends(previous)
+    };
+    let wanted = backends(topology);
+    let script = tables.unwrap_or_default() + &nft_script::replace_changed(&loaded, &wanted);
+    if !script.is_empty() {
+        let file = steps.write_input("ruleset.nft", &script)?;
+        steps.run(nft, &["-f", &file])?;
+    }
+    let filled_at = |name: &String| match saved.filled_at.get(name) {
+        Some(time) if loaded.get(name) == wanted.get(name) => *time,
+        _ => now,
+    };
     if !steps.is_dry_run() {
         shorten_conntrack_time_wait();
     }
@@ -241,11 +282,16 @@ fn load_table(
         topology: topology.clone(),
         warnings,
         resolvers,
+        filled_at: wanted
+            .keys()
+            .map(|name| (name.clone(), filled_at(name)))
+            .collect(),
     };
     let text = serde_json::to_string(&saved).map_err(|e| e.to_string())?;
     // The new file also signals the new table to the daemon. A full disk must not prevent a boot or a repair.
     let written = steps.write_unlogged(&SavedNetworkState::path(&input.storage_dir), &text, 0o644);
-    written.or_else(|e| if previous == topology { Ok(()) } else { Err(e) })
+    written.or_else(|e| if previous == topology { Ok(()) } else { Err(e) })?;
+    Ok(is_new_table)
 }
 
 fn instance_states(metrics: &Path) -> InstancesByRole {

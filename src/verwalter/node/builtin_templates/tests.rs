@@ -12,7 +12,7 @@ use verwalter_model::instances::{InstancesByRole, ServiceInstanceStatus};
 use super::{BuiltinTemplate, application};
 use crate::network::ruleset::{self, HostFirewallFacts};
 use crate::network::topology::{NetworkTopology, SavedNetworkState};
-use crate::network::{interfaces, load_balancer};
+use crate::network::{interfaces, load_balancer, nft_script};
 use crate::proxy::caddy::{self, CaddyfileOrigin};
 use crate::proxy::listener::CaddyListener::Https;
 
@@ -52,7 +52,14 @@ fn topology(node: &str, variables: &Value) -> Result<NetworkTopology, String> {
 
 fn table(node: &str, variables: &Value) -> String {
     let topology = topology(node, variables).unwrap();
-    ruleset::table(&topology, &HostFirewallFacts::default(), &InstancesByRole::new())
+    let backends = load_balancer::backends(&topology, &InstancesByRole::new(), &[].into(), UnixTime::now());
+    ruleset::table(&topology, &HostFirewallFacts::default()) + &backends.script()
+}
+
+impl load_balancer::BackendRules {
+    fn script(&self) -> String {
+        nft_script::replace_changed(&[].into(), &self.chains)
+    }
 }
 
 fn rules<'a>(script: &'a str, chain: &str) -> Vec<&'a str> {
@@ -218,7 +225,7 @@ fn backends_on_alpha(variables: &Value, web_states: &[&str]) -> load_balancer::B
 fn an_unhealthy_instance_gets_connections_only_if_no_node_is_ready() {
     let uses_alpha = |variables: &Value, states: &[&str]| {
         backends_on_alpha(variables, states)
-            .script
+            .script()
             .contains("goto instances-10.201.1.10")
     };
     let mut variables = variables();
@@ -237,7 +244,7 @@ fn visitors_wait_for_a_starting_instance_as_long_as_the_proxy_retries() {
         let instances = statuses(states);
         let now = instances[0].since + Duration::from_secs(age_secs);
         let states = [("shop".into(), [("web".into(), instances)].into())].into();
-        let script = load_balancer::backends(&topology, &states, &[].into(), now).script;
+        let script = load_balancer::backends(&topology, &states, &[].into(), now).script();
         rules(&script, "instances-10.201.1.10")[0] == "ip saddr & 0.0.0.255 == 0.0.0.1 return"
     };
     assert!(holds_visitors(&["starting"], 1));
@@ -264,6 +271,26 @@ fn backends_are_the_ready_instances_with_fallbacks() {
         let numbers: Vec<u8> = selected.iter().map(|address| address.octets()[3]).collect();
         assert_eq!(numbers, expected, "{states:?}");
     }
+}
+
+#[test]
+fn a_new_weight_changes_only_the_chain_of_its_service() {
+    let (old, mut new) = (variables(), variables());
+    new["networks"]["shop"]["services"]["web"]["nodes"]["beta"]["weight"] = json!(0);
+    let [old_table, new_table] = [&old, &new].map(|variables| {
+        ruleset::table(
+            &topology("alpha", variables).unwrap(),
+            &HostFirewallFacts::default(),
+        )
+    });
+    assert_eq!(old_table, new_table);
+    let [loaded, wanted] = [&old, &new].map(|variables| backends_on_alpha(variables, &["ready"]).chains);
+    let script = nft_script::replace_changed(&loaded, &wanted);
+    let flushed = script.lines().filter(|line| line.starts_with("flush"));
+    assert_eq!(
+        Vec::from_iter(flushed),
+        ["flush chain inet verwalter service-10.201.0.2"]
+    );
 }
 
 #[test]
@@ -302,7 +329,7 @@ fn connections_to_an_unreachable_node_are_reset_once_its_tunnel_fails_or_the_ser
         &["gamma".into()].into(),
         UnixTime::now(),
     )
-    .script;
+    .script();
     assert_eq!(rules(&script, "routable")[0], keeps_database);
 
     let web_nodes = &mut variables["networks"]["shop"]["services"]["web"]["nodes"];
@@ -321,7 +348,7 @@ fn a_node_with_a_broken_tunnel_gets_only_the_connections_that_no_other_node_can_
         &["gamma".into()].into(),
         UnixTime::now(),
     )
-    .script;
+    .script();
     assert_eq!(
         rules(&script, "service-10.201.0.2"),
         [

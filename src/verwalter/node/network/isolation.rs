@@ -94,7 +94,7 @@ pub(super) fn input_rules(topology: &NetworkTopology) -> Vec<String> {
 
 /// Returns an `nft` script that replaces the table for packets within one bridge, which bypass the chain `forward`
 /// unless br_netfilter is loaded. Only a node that has or had separated services needs the kernel's bridge filter.
-pub fn bridge_table(topology: &NetworkTopology, previous: &NetworkTopology) -> String {
+pub(super) fn bridge_table(topology: &NetworkTopology, previous: &NetworkTopology) -> String {
     let mut conditions = separated(topology);
     let deletion = format!("add table {BRIDGE_TABLE}\ndelete table {BRIDGE_TABLE}\n");
     if conditions.is_empty() {

@@ -18,7 +18,7 @@ use verwalter_model::application::variables::{NetworkService, ServiceInstancesOn
 use verwalter_model::instances::state::ReportedInstancePhase;
 use verwalter_model::instances::{InstancesByRole, ServiceInstanceStatus};
 
-use super::nft_script::replace_rules;
+use super::nft_script::ChainRules;
 use super::port_forwarding::UdpDestinations;
 use super::rollout_assets;
 use super::topology::NetworkTopology;
@@ -147,8 +147,7 @@ pub(super) fn instances_chain(node: &ServiceInstancesOnNode) -> String {
 }
 
 pub struct BackendRules {
-    /// An `nft` script that replaces the rules in one transaction.
-    pub script: String,
+    pub chains: ChainRules,
     pub udp_destinations: UdpDestinations,
 }
 
@@ -159,7 +158,7 @@ pub fn backends(
     avoided_nodes: &BTreeSet<String>,
     now: UnixTime,
 ) -> BackendRules {
-    let mut script = replace_rules("routable", &routable_rules(topology, avoided_nodes));
+    let mut chains = ChainRules::from([("routable".into(), routable_rules(topology, avoided_nodes))]);
     let mut udp_destinations = UdpDestinations::new();
     for (application, _, network) in topology.networks() {
         for (name, service) in &network.services {
@@ -186,20 +185,19 @@ pub fn backends(
 
             let local_chain = local.map(instances_chain).unwrap_or_default();
             let [first, second] = both_levels(&local_chain, &|address| format!("dnat ip to {address}"));
-            script += &replace_rules(&service_chain(service), &first);
+            chains.insert(service_chain(service), first);
             if let Some(local) = local {
                 let by_release = rollout_assets::rules(service, &local.instances, states);
                 let holds_visitors = is_public && can_visitors_wait(service, states, now);
                 let held = Vec::from_iter(holds_visitors.then(|| REFUSE_PROXIES.into()));
-                script += &replace_rules(&local_chain, &[held, by_release, second].concat());
+                chains.insert(local_chain, [held, by_release, second].concat());
             }
             for port in network.ports.iter().filter(|port| port.service == *name) {
-                let (chains, protocol, service_port) = (port_chains(port), port.protocol, port.service_port);
+                let (names, protocol, service_port) = (port_chains(port), port.protocol, port.service_port);
                 let translate =
                     |address| format!("meta l4proto {protocol} dnat ip to {address}:{service_port}");
-                for (chain, rules) in chains.iter().zip(both_levels(&chains[1], &translate)) {
-                    script += &replace_rules(chain, &rules);
-                }
+                let levels = both_levels(&names[1], &translate);
+                chains.extend(names.into_iter().zip(levels));
                 if protocol == PortProtocol::Udp {
                     let all = nodes
                         .iter()
@@ -213,7 +211,7 @@ pub fn backends(
         }
     }
     BackendRules {
-        script,
+        chains,
         udp_destinations,
     }
 }

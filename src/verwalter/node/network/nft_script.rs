@@ -1,5 +1,7 @@
 //! Formats the `nft` commands for the chains of verwalter's table.
 
+use std::collections::BTreeMap;
+
 pub const TABLE_NAME: &str = "verwalter";
 pub(super) const TABLE: &str = "inet verwalter";
 
@@ -17,6 +19,15 @@ fn add_rules(chain: &str, rules: &[String]) -> String {
     lines.collect::<Vec<_>>().concat()
 }
 
-pub(super) fn replace_rules(chain: &str, rules: &[String]) -> String {
-    format!("flush chain {TABLE} {chain}\n") + &add_rules(chain, rules)
+/// The rules of some chains, by the name of the chain.
+pub type ChainRules = BTreeMap<String, Vec<String>>;
+
+/// Returns a script that replaces the rules of the `wanted` chains which differ from the `loaded` ones.
+pub fn replace_changed(loaded: &ChainRules, wanted: &ChainRules) -> String {
+    let changed = wanted
+        .iter()
+        .filter(|(name, rules)| loaded.get(*name) != Some(rules));
+    String::from_iter(
+        changed.map(|(name, rules)| format!("flush chain {TABLE} {name}\n") + &add_rules(name, rules)),
+    )
 }

@@ -1,17 +1,16 @@
 //! Generates the nftables table that isolates applications. The load balancer fills some of its chains.
 
-use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
 
-use sys::time::UnixTime;
+use sys::netlink::NetlinkSocket;
 use verwalter_model::application::network_settings::ApplicationSubnet;
 use verwalter_model::application::published_ports::{PortProtocol, PublishedPort};
 use verwalter_model::application::variables::ApplicationNetwork;
-use verwalter_model::instances::InstancesByRole;
+use verwalter_model::schedule::canonical;
 
 use super::isolation;
-use super::load_balancer::{backends, instances_chain, port_chains, service_chain};
-use super::nft_script::{TABLE, chain};
+use super::load_balancer::{instances_chain, port_chains, service_chain};
+use super::nft_script::{TABLE, TABLE_NAME, chain};
 use super::topology::NetworkTopology;
 use crate::mesh::LocalMesh;
 use crate::mesh::wireguard::INTERFACE as WIREGUARD_INTERFACE;
@@ -76,8 +75,30 @@ struct FirewallChainRules {
     egress: Vec<String>,
 }
 
-/// Returns an `nft` script that replaces the table in one transaction.
-pub fn table(topology: &NetworkTopology, host: &HostFirewallFacts, states: &InstancesByRole) -> String {
+/// Returns an `nft` script that replaces the tables, and leaves the chains of the load balancer empty. Returns `None` if
+/// the kernel has these tables already, which a counter with their digest in its name shows.
+pub fn missing_tables(
+    topology: &NetworkTopology,
+    previous: &NetworkTopology,
+    host: &HostFirewallFacts,
+    is_forced: bool,
+) -> Option<String> {
+    let table = table(topology, host);
+    let digest = canonical::hash(&(isolation::bridge_table(topology, topology) + &table));
+    let counter = format!("sha1-{digest}");
+    let found =
+        NetlinkSocket::netfilter().and_then(|mut socket| socket.counted_packets(TABLE_NAME, &counter));
+    if found.is_ok() && !is_forced {
+        return None;
+    }
+    let marker = chain("version", None, &[format!("counter name {counter}")]);
+    let bridge_table = isolation::bridge_table(topology, previous);
+    Some(format!(
+        "{table}add counter {TABLE} {counter}\n{marker}{bridge_table}"
+    ))
+}
+
+pub fn table(topology: &NetworkTopology, host: &HostFirewallFacts) -> String {
     // Adding the table first keeps the deletion from failing if the table does not exist.
     let mut script = format!("add table {TABLE}\ndelete table {TABLE}\nadd table {TABLE}\n");
     for counter in [ADMITTED_COUNTER, FORWARDED_COUNTER] {
@@ -149,7 +170,7 @@ pub fn table(topology: &NetworkTopology, host: &HostFirewallFacts, states: &Inst
     ] {
         script += &chain(name, hook, rules);
     }
-    script + &backends(topology, states, &BTreeSet::new(), UnixTime::now()).script
+    script
 }
 
 impl FirewallChainRules {

@@ -20,6 +20,7 @@ use super::host_checks;
 use super::interfaces::has_all_interfaces;
 use super::ipv6_relay::Ipv6Relays;
 use super::load_balancer::{self, BackendRules};
+use super::nft_script::{self, ChainRules};
 use super::port_forwarding::UdpFlowResetter;
 use super::topology::{NetworkTopology, SavedNetworkState};
 use super::unrouted::{UnroutedPublisher, unrouted_instances};
@@ -42,8 +43,10 @@ pub struct ServiceBackendUpdater {
     saved: Option<SavedNetworkState>,
     /// The inode and modification time of the file from which `saved` was read.
     saved_version: Option<(u64, i64, i64)>,
-    /// The script of the last update. `None` if the rules in the kernel are unknown.
-    applied: Option<String>,
+    /// The rules after the last update, without the chains whose rules in the kernel are unknown.
+    applied: ChainRules,
+    /// Whether the last poll since `saved` was read has found nothing to update.
+    is_checked: bool,
     avoided_nodes: BTreeSet<String>,
     udp_flows: UdpFlowResetter,
     ipv6_relays: Ipv6Relays,
@@ -63,7 +66,8 @@ impl ServiceBackendUpdater {
             lithos: LithosInstanceStatusReader::new(lithos_metrics.into()),
             saved: None,
             saved_version: None,
-            applied: None,
+            applied: ChainRules::new(),
+            is_checked: false,
             avoided_nodes: BTreeSet::new(),
             udp_flows: UdpFlowResetter::default(),
             ipv6_relays: Ipv6Relays::default(),
@@ -86,8 +90,13 @@ impl ServiceBackendUpdater {
             return false;
         }
         let saved = SavedNetworkState::load(&self.storage).inspect_err(|e| log::warn!("{e}"));
-        self.saved = saved.ok().flatten().filter(|saved| !saved.topology.is_empty());
-        (self.saved_version, self.applied) = (version, None);
+        let saved = saved.ok().flatten().filter(|saved| !saved.topology.is_empty());
+        let filled_at =
+            |saved: &Option<SavedNetworkState>, name: &String| saved.as_ref()?.filled_at.get(name).copied();
+        self.applied.retain(|name, _| {
+            filled_at(&self.saved, name).is_some_and(|time| filled_at(&saved, name) == Some(time))
+        });
+        (self.saved, self.saved_version, self.is_checked) = (saved, version, false);
         self.next_poll_at = MonotonicTime::ZERO;
         true
     }
@@ -121,6 +130,10 @@ impl ServiceBackendUpdater {
     pub fn request_render(&mut self, problem: &str) {
         log::warn!("{problem}; setting up the network of the applications again");
         self.needs_render = true;
+        // The render may fill only some chains, so the next update must replace all.
+        if let Some(saved) = &mut self.saved {
+            saved.filled_at.clear();
+        }
     }
 
     pub fn request_poll(&mut self) {
@@ -148,7 +161,7 @@ impl ServiceBackendUpdater {
         // The renderer waits for a relay to stop before it gives the ports back to Caddy.
         let is_busy = self.running.is_some()
             || self.ipv6_relays.is_running()
-            || self.applied.is_none()
+            || !self.is_checked
             || self
                 .saved
                 .as_ref()
@@ -179,7 +192,7 @@ impl ServiceBackendUpdater {
         if now.monotonic >= self.next_verify_at {
             self.next_verify_at = now.monotonic + VERIFY_INTERVAL;
             // A renderer that has just saved the state may not have created the interfaces yet.
-            if self.applied.is_some() && !has_all_interfaces(&saved.topology) {
+            if self.is_checked && !has_all_interfaces(&saved.topology) {
                 return Err("a bridge or the WireGuard interface has disappeared".into());
             }
             if saved.has_other_resolvers(&host_checks::resolvers()) {
@@ -188,14 +201,16 @@ impl ServiceBackendUpdater {
         }
         if now.monotonic >= self.next_reapply_at {
             self.next_reapply_at = now.monotonic + REAPPLY_INTERVAL;
-            self.applied = None;
+            self.applied.clear();
         }
         let states = self.lithos.poll(|_| true, now);
         let BackendRules {
-            script,
+            chains,
             udp_destinations,
         } = load_balancer::backends(&saved.topology, &states, &self.avoided_nodes, now.wall);
-        let needs_update = self.applied.as_ref() != Some(&script);
+        let script = nft_script::replace_changed(&self.applied, &chains);
+        let needs_update = !script.is_empty();
+        self.is_checked = !needs_update;
         self.unrouted
             .publish(unrouted_instances(&saved.topology, &states), needs_update);
         if !needs_update {
@@ -211,7 +226,7 @@ impl ServiceBackendUpdater {
             Ok(())
         });
         // A failed update is not repeated at every poll. The render that follows the error resets this field.
-        self.applied = Some(script);
+        self.applied = chains;
         self.udp_flows.pending = udp_destinations;
         started.map_err(|e| format!("cannot update the load balancer: {e}"))
     }

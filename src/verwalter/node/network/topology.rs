@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 
 use cluster::subnet::IpSubnet;
 use serde_derive::{Deserialize, Serialize};
+use sys::time::UnixTime;
 use verwalter_model::application::network_settings::{ApplicationSubnet, validate_bridge};
 use verwalter_model::application::published_ports::PublishedPort;
 use verwalter_model::application::sites;
@@ -231,7 +232,7 @@ fn check_network(
 ///
 /// The renderer replaces the table and this file while it holds the lock. The daemon holds the same lock while
 /// it reads this file and updates the backends, so neither overwrites the other's rules with older ones.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub struct SavedNetworkState {
     pub topology: NetworkTopology,
     /// The host settings that break the containers' network.
@@ -240,6 +241,9 @@ pub struct SavedNetworkState {
     /// The host's DNS servers, for which the rules were written.
     #[serde(default)]
     pub resolvers: BTreeSet<Ipv4Addr>,
+    /// The time at which the renderer last filled each chain of the load balancer.
+    #[serde(default)]
+    pub filled_at: BTreeMap<String, UnixTime>,
 }
 
 impl SavedNetworkState {
