@@ -228,6 +228,31 @@ PY
     set_backup on
 }
 
+@test "the migration, the jobs and the hooks of a Compose file need no line in the deploy file" {
+    echo 'wget -qO /dev/null --post-data "$*" "http://db:5432/cgi-bin/table?events"' >record.sh
+    cat >compose.override.yaml <<'YAML'
+services:
+  worker:
+    pre_start: [{command: sh record.sh migrated}]
+    post_start: [{command: [sh, -c, 'sh record.sh started $${#KEY}'], environment: {KEY: "${SECRET_KEY:-}"}}]
+    pre_stop: [{command: sh record.sh stopping}]
+jobs:
+  import: {build: {context: ., target: app}, command: sh record.sh imported, triggers: {manual: true}}
+  tick: {extends: import, command: sh record.sh tick, triggers: {schedule: ["* * * * *"]}}
+YAML
+    workstation git add -A
+    run -0 shop deploy
+    contains "$output" 'job worker-pre-start-1 succeeded'
+    shop run import
+    [[ $(rows events | grep -v tick | xargs) =~ ^migrated\ started\ [1-9][0-9]\ imported$ ]]
+    within 120 prints '^tick$' rows events
+
+    sed -i 's/sh record.sh started/echo no cache; exit 3;/' compose.override.yaml
+    run -10 shop deploy
+    contains "$output" 'post-start hook 1 failed'
+    within 30 prints '^stopping$' rows events
+}
+
 @test "ps does not count the instances of a frozen lithos as ready" {
     web=$(instances web | head -n 1)
     signal_unit alpha STOP lithos

@@ -144,6 +144,29 @@ SH
     eventually running 0
 }
 
+@test "post-start delays readiness, pre-stop delays the stop signal, and both have the service's settings" {
+    mkdir -m 777 "$L/host/data"
+    chown 10001:10000 "$L/host/data"
+    echo 'echo "$1 $(id -u) $PWD $WORD" >> /data/events; chmod 666 /data/events 2>/dev/null; true' > "$IMAGE/config/note.sh"
+    shell web "trap 'sh /config/note.sh term; exit' TERM; sleep 900 & wait" 'volumes: {/data: !Persistent /data}' 'kill-timeout: 2' \
+        'post-start:' '- {command: [sh, -c, "until chown 9 /data/go; do sleep 0.1; done"], user: "0"}' \
+        '- {command: [sh, /config/note.sh, started], work-dir: /data, environ: {WORD: hook}}' \
+        'pre-stop: [{command: [sh, /config/note.sh, stopping]}, {command: [sleep, "900"]}]'
+    sleeper bad 'restart-timeout: 60' 'post-start: [{command: [sh, -c, "echo no schema; exit 3"]}]'
+    for name in web bad; do echo "$name: {image: img.v1, config: /config/$name.yaml}"; done | processes
+    start_tree
+    eventually is bad deaths 1
+    contains "$(cat "$L/log/stderr/app.log")" 'no schema'
+    contains "$(cat "$L/log/stderr/app.log")" 'post-start hook 1 failed: exited with code 3'
+    run ! is_ready web true
+    install -o 10001 -g 10000 /dev/null "$L/host/data/go"
+    eventually is_ready web true
+    kill -TERM "$TREE"
+    eventually running 0
+    [ "$(xargs < "$L/host/data/events")" = 'started 1 /data hook stopping 1 / term 1 /' ]
+    grep -q 'app/web.0: pre-stop hook 2 failed: timed out' "$L/log/app.log"
+}
+
 @test "invalid HTTP and command checks are rejected" {
     for case in 'ready: {http: /up}|ready.http' 'health: {http: "80/a b"}|health.http' 'ready: {command: []}|ready.command' \
         'ready: {http: "@{port}"}|is not declared' 'health: {http: "80", command: [x]}|needs exactly one'; do

@@ -260,12 +260,12 @@ has_data() {
 }
 
 @test "rm asks first, a removed dependency starts again, and only keys that matter stop up" {
-    echo 'services: {web: {build: ., command: sleep 900, depends_on: [db], attach: false, post_start: [{command: id}],
+    echo 'services: {web: {build: ., command: sleep 900, depends_on: [db], attach: false, domainname: test,
         deploy: {mode: replicated, update_config: {order: start-first}, restart_policy: {condition: none, delay: 1s}}}}' \
         > compose.override.yaml
     run -121 vagga up -d
-    contains "$output" 'ignore-unsupported: ["post_start:web"]'
-    echo 'ignore-unsupported: ["post_start:*"]' > .vagga.settings.yaml
+    contains "$output" 'ignore-unsupported: ["domainname:web"]'
+    echo 'ignore-unsupported: ["domainname:*"]' > .vagga.settings.yaml
     vagga up -d
     vagga exec db touch /anonymous/file
     vagga stop db
@@ -418,4 +418,79 @@ YAML
     vagga stop db
     vagga -p test up -d db
     vagga -p test down
+}
+
+# events_are EVENT…: the services have recorded these events since the last call.
+events_are() {
+    local found
+    found=$(vagga run --no-deps db sh -c 'cat /data/events; : > /data/events' | xargs)
+    [ "$found" = "$*" ] || { echo "events: $found"; return 1; }
+}
+
+@test "pre_start runs once for each container, and post_start and pre_stop run in it" {
+    cat > compose.override.yaml <<'YAML'
+services:
+  web:
+    build: .
+    network_mode: host
+    user: "7"
+    environment: {NAME: web}
+    volumes: ["data:/data"]
+    command: [sh, -c, 'trap "echo term >> /data/events; exit" TERM; sleep 900 & wait']
+    pre_start:
+      - {user: root, command: [sh, -c, 'sleep 0.2; echo first-$$NAME >> /data/events; chmod 666 /data/events']}
+      - {environment: [NAME=own], command: [sh, -c, 'echo second-$$NAME >> /data/events']}
+    post_start:
+      - {user: root, working_dir: /data, command: [sh, -c, 'sleep 0.2; touch own; chown 9 own && echo started-$$(id -u) >> events']}
+      - {environment: {ADDED: x}, command: [sh, -c, 'echo $$NAME-$$ADDED-$$(id -u) >> /data/events']}
+    pre_stop: [{command: [sh, -c, 'sleep 0.2; echo stopping >> /data/events; exit 3']}]
+YAML
+    vagga up -d
+    events_are first-web second-own started-0 web-x-7
+    vagga up -d
+    vagga run web true
+    events_are
+    vagga restart web
+    events_are stopping term started-0 web-x-7
+    contains "$(vagga logs web)" 'pre-stop hook 1 failed: exited with code 3'
+    vagga up -d --no-deps --force-recreate web
+    run -0 vagga run --no-deps db grep -cE '^(first|second|started)' /data/events
+    [ "${lines[-1]}" = 3 ]
+    [ "$(vagga config --services | xargs)" = 'db web' ]
+}
+
+@test "a failed hook fails up, unless ignore-unsupported has turned it off" {
+    for key in pre_start post_start; do
+        echo "services: {db: {$key: [{command: sh -c 'echo no schema; exit 3'}]}}" > compose.override.yaml
+        run -121 vagga up -d
+        contains "$output" 'no schema'
+        run ! vagga exec db true
+        echo "ignore-unsupported: [$key:db]" > .vagga.settings.yaml
+        run -0 vagga up -d
+        contains "$output" "$key:db is ignored"
+        vagga exec db true
+        vagga down
+    done
+}
+
+@test "only run starts a job, after its dependencies" {
+    cat > compose.override.yaml <<'YAML'
+jobs:
+  report:
+    build: .
+    network_mode: host
+    volumes: ["data:/data"]
+    depends_on: [db]
+    command: sh -c 'echo report >> /data/events'
+    triggers: {manual: true}
+  rotate: {extends: report, triggers: {manual: false, schedule: ["* * * * *"]}}
+YAML
+    vagga run report
+    vagga exec db true
+    run -0 vagga up -d
+    contains "$output" 'only `vagga run` starts the job in development'
+    run -121 vagga run rotate
+    contains "$output" 'manual: false'
+    events_are report
+    [ "$(vagga config --format json | jq -c '[.services, .jobs | keys]')" = '[["db"],["report","rotate"]]' ]
 }

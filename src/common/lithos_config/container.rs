@@ -11,6 +11,7 @@ use crate::config::document::read_regular_file;
 use crate::config::keys::{HasConfigSchema, keys};
 use crate::config::schema::{ABSOLUTE, ConfigPathConstraint, MODE, RELATIVE, YamlMappingKeyConstraint};
 use crate::config::{ConfigKeyDefault, ConfigValueSchema};
+use crate::service::ServiceHook;
 use serde::de::{Deserialize, Deserializer};
 use serde_derive::{Deserialize, Serialize};
 use sys::path::ConfinedRootDir;
@@ -169,6 +170,10 @@ keys! {
         ready: Option<ReadinessCheckConfig>,
         /// Liveness check, which runs once the process is ready.
         health: Option<LivenessCheckConfig>,
+        /// Hooks that run after each start. The process is not ready before all have succeeded, and is stopped if one fails.
+        post_start: Vec<ServiceHook>,
+        /// Hooks that run before the stop signal, with a `kill-timeout` of their own. The stop continues if one fails.
+        pre_stop: Vec<ServiceHook>,
         /// Encrypted secrets to pass as environment variables.
         #[serde(deserialize_with = "deserialize_secret_lists")]
         secret_environ: BTreeMap<String, Vec<String>> as SECRETS,

@@ -4,6 +4,7 @@
 //! its result means.
 
 mod command;
+mod hooks;
 mod port;
 
 use std::net::{SocketAddr, TcpStream};
@@ -20,6 +21,7 @@ use sys::process::ChildWaitStatus;
 
 use self::command::RunningCommand;
 pub use self::command::SpawnedCommand;
+pub use self::hooks::{HookRunner, HookStage};
 use self::port::Listener;
 pub use self::port::ServicePort;
 use crate::daemon::http_check::{HttpCheckError, HttpCheckRequest, HttpCheckTarget};

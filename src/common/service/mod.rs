@@ -24,7 +24,7 @@ pub use self::checks::{
 use self::command::RUN;
 pub use self::command::{CommandScriptOrArgv, CommonCommandOptions, ImageEntrypointOptions};
 pub use self::lifecycle::{
-    MAX_PERIOD, RestartRules, ServiceDependencies, ServiceRestartPolicy, StopSettings,
+    MAX_PERIOD, RestartRules, ServiceDependencies, ServiceHook, ServiceRestartPolicy, StopSettings,
 };
 pub use self::network::ServiceNetworkConfig;
 pub use self::privileges::{FilePermissions, ServicePrivileges};
@@ -139,6 +139,16 @@ keys! {
         /// Rules that `--watch` applies when project files change. Requires `mode: keep-running`.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         watch: Vec<ServiceWatchRule>,
+        /// Hooks that run after each start. The service counts as started when all have succeeded, and is killed if one
+        /// fails. Requires `mode: keep-running`.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        post_start: Vec<ServiceHook>,
+        /// Hooks that run before the stop signal, with a `stop-timeout` of their own. Requires `mode: keep-running`.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        pre_stop: Vec<ServiceHook>,
+        /// The service that this job prepares. After a success, the job runs again only if it or that service is recreated.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pre_start_of: Option<String>,
         /// Gives the service its own network namespace and IP address.
         network: Option<ServiceNetworkConfig>,
         /// The settings that only production applies. They are neither keys of `vagga.yaml` nor stored.

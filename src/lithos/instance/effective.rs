@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use common::daemon::http_check::HttpCheckTarget;
+use common::service::ServiceHook;
 use sys::listen::TcpListenOptions;
 
 use super::substitute::{MAX_SUBSTITUTED_BYTES, TOO_LARGE};
@@ -55,6 +56,8 @@ pub struct SubstitutedContainerConfig {
     pub host_name: Option<String>,
     pub ready: SubstitutedProbes,
     pub health: SubstitutedProbes,
+    pub post_start: Vec<ServiceHook>,
+    pub pre_stop: Vec<ServiceHook>,
 }
 
 /// The probes of one health check, after substitution.
@@ -141,6 +144,8 @@ impl SubstitutedContainerConfig {
         if let Some(health) = &container.health {
             effective.health = substituter.substitute_probes("health", &health.probe);
         }
+        effective.post_start = substituter.substitute_hooks("post-start", &container.post_start);
+        effective.pre_stop = substituter.substitute_hooks("pre-stop", &container.pre_stop);
         add_socket_activation(&mut effective, container, &mut substituter);
         if substituter.errors.is_empty() {
             Ok(effective)
@@ -229,6 +234,11 @@ impl TemplateSubstituter<'_> {
             );
         }
         probes
+    }
+
+    fn substitute_hooks(&mut self, key: &str, hooks: &[ServiceHook]) -> Vec<ServiceHook> {
+        let substitute = |hook: &ServiceHook| hook.map_text(|text| self.substitute_with_secrets(key, text));
+        hooks.iter().map(substitute).collect()
     }
 
     fn substitute_port(&mut self, key: &str, text: &str) -> Option<u16> {

@@ -638,6 +638,7 @@ impl ContainerLauncher {
                 has_other_processes: false,
                 orphans: None,
                 exec_sessions: Vec::new(),
+                hooks: Default::default(),
             },
         }
     }

@@ -181,11 +181,13 @@ fn select_with_dependencies(
             let dependencies = services
                 .iter()
                 .flat_map(|(_, service)| service.info().dependencies.all());
-            pending.extend(
-                dependencies
-                    .filter(|other| !arguments.up.no_deps && allowed.iter().any(|(child, _)| child == other))
-                    .cloned(),
-            );
+            // The `pre_start` steps belong to their service, so `--no-deps` keeps them.
+            let is_needed = |other: &&String| {
+                allowed.iter().any(|(child, command)| {
+                    child == other && (!arguments.up.no_deps || command.info().pre_start_of.is_some())
+                })
+            };
+            pending.extend(dependencies.filter(is_needed).cloned());
             arguments.only.push(word);
         }
     }

@@ -1,6 +1,7 @@
 //! Stops a command whose result would differ from Docker Compose's, unless the user has decided how to proceed.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
 use vagga_base::failure::{VaggaError, exit};
 use vagga_compose::WarningKind;
@@ -60,10 +61,26 @@ pub fn decide_variables(withheld: &WithheldVariables) -> Result<BTreeSet<String>
     remembered_variables(withheld)
 }
 
+/// Returns whether the user has answered that the project in `root` may run without the setting `entry`.
+pub fn has_accepted(root: &Path, entry: &str) -> bool {
+    SavedAnswers::read(root)
+        .is_ok_and(|answers| answers.get(&format!("ignore-unsupported:{entry}")) == Some(true))
+}
+
 /// Checks that the Compose services of `tasks` can run as declared.
 pub fn check_services(project: &VaggaProject, tasks: &[ProjectCommandInvocation]) -> Result<(), VaggaError> {
     for task in tasks.iter().filter(|task| project.is_compose_group(&task.name)) {
         let mut names = started_services(project, task);
+        let triggers = |name: &str| project.compose.services.get(name)?.triggers.as_ref();
+        if let Some(job) = names
+            .iter()
+            .find(|name| triggers(name).is_some_and(|job| !job.allows_manual_run))
+        {
+            return Err(
+                VaggaError::new(format!("cannot run the job {job}: it has `manual: false`"))
+                    .with_hint("remove that trigger, or override it in another Compose file"),
+            );
+        }
         names.extend(left_out_services(project, &names));
         let notes = names
             .iter()

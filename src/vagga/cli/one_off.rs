@@ -122,6 +122,15 @@ fn start_dependencies(
         (false, &service.config.dependencies.after_start),
         (true, &service.config.dependencies.after),
     ] {
+        // The steps prepare the service, and a failing one must not prevent the command that repairs it.
+        let mut names = names.clone();
+        names.retain(|name| {
+            service
+                .group
+                .children
+                .get(name)
+                .is_none_or(|other| other.info().pre_start_of.is_none())
+        });
         let mut start = UserCommandArguments::detached(names.clone());
         start.wait = waits;
         start.up.build = rebuilds;

@@ -34,6 +34,7 @@ pub fn variable_source(
         default_dir: PathBuf::new(),
         work_dir: PathBuf::new(),
         decide: Some(compose_consent::decide_variables),
+        has_accepted: Some(compose_consent::has_accepted),
         project_name: globals.project_name.clone(),
         profiles: globals.profiles.clone(),
     })

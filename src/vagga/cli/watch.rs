@@ -114,8 +114,17 @@ impl<'a> WatchSession<'a> {
     }
 
     fn rebuild(&self, group: &str, services: &BTreeSet<&str>) -> Result<u8, VaggaError> {
-        let mut arguments =
-            UserCommandArguments::detached(services.iter().map(ToString::to_string).collect());
+        let steps = self
+            .project
+            .compose
+            .services
+            .values()
+            .filter(|step| step.pre_start_of().is_some_and(|owner| services.contains(owner)));
+        let names = services
+            .iter()
+            .copied()
+            .chain(steps.map(|step| step.name.as_str()));
+        let mut arguments = UserCommandArguments::detached(names.map(String::from).collect());
         arguments.up.build = true;
         arguments.up.no_deps = true;
         let globals = VaggaGlobalOptions {

@@ -92,6 +92,8 @@ impl OneOffCommand<'_> {
         config.common = CommonCommandOptions::default();
         config.work_dir = self.overrides.work_dir.clone().or(config.work_dir);
         config.checks = Default::default();
+        config.post_start.clear();
+        config.pre_stop.clear();
         config.volumes.extend(self.volumes.clone());
         if let Some(network) = &mut config.network {
             if !self.network.publishes_service_ports {

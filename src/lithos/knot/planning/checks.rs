@@ -83,14 +83,8 @@ fn http_or_command(
     }
     let (program, arguments) = probes.command.split_first()?;
     let process = ContainerProcessSpec {
-        program: program.clone(),
-        arguments: arguments.to_vec(),
         loggable_arguments: loggable.command.iter().skip(1).cloned().collect(),
-        is_pid1: false,
-        covers_init_descriptors: false,
-        pid_variables: Vec::new(),
-        output: None,
-        ..service.clone()
+        ..service.for_other_program(program, arguments)
     };
     Some(Probe::Command(Box::new(CheckCommand {
         process,

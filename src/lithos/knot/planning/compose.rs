@@ -343,5 +343,7 @@ fn supervision(
         normal_exit_codes: container.normal_exit_codes.iter().copied().collect(),
         ready: checks::readiness_check(s, process, ids),
         health: checks::liveness_check(s, process, ids),
+        post_start: Vec::new(),
+        pre_stop: Vec::new(),
     })
 }

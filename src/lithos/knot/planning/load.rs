@@ -143,6 +143,8 @@ impl LoadedContainerConfig {
             loggable_values: &loggable_values,
             facts: &facts,
         })?;
+        spec.supervision.post_start = super::hooks::resolve("post-start", &values.post_start, self, &spec)?;
+        spec.supervision.pre_stop = super::hooks::resolve("pre-stop", &values.pre_stop, self, &spec)?;
         if self.instance.kind != ConfiguredProcessKind::Daemon {
             // Commands and jobs have no liveness check, because they are never restarted. If a container
             // file can run as either a command or a daemon, `health` applies only to the daemon.

@@ -3,6 +3,7 @@
 pub mod account;
 pub mod checks;
 pub mod compose;
+mod hooks;
 pub mod hosts;
 pub mod inputs;
 pub mod load;

@@ -19,7 +19,9 @@ use sys::process::name_of_signal;
 use crate::config::IoRateLimits;
 use crate::config::container::CheckoutConfig;
 use crate::knot::message::RunningContainerStatusRecord;
-use crate::knot::planning::checks::{LivenessCheckSpec, LivenessMethod, ReadinessCheckSpec, ServiceProbe};
+use crate::knot::planning::checks::{
+    CheckCommand, LivenessCheckSpec, LivenessMethod, ReadinessCheckSpec, ServiceProbe,
+};
 use crate::knot::planning::hosts::ContainerDnsSpec;
 use crate::knot::planning::private_volume::PrivateVolume;
 use crate::knot::setup::sysctl::ContainerHostnameAndSysctls;
@@ -200,9 +202,27 @@ pub struct ContainerProcessSpec {
 }
 
 impl ContainerProcessSpec {
+    /// Returns the spec of a program that runs beside this process, with its settings.
+    pub fn for_other_program(&self, program: &str, arguments: &[String]) -> ContainerProcessSpec {
+        ContainerProcessSpec {
+            program: program.into(),
+            arguments: arguments.to_vec(),
+            loggable_arguments: Vec::new(),
+            is_pid1: false,
+            covers_init_descriptors: false,
+            pid_variables: Vec::new(),
+            output: None,
+            ..self.clone()
+        }
+    }
+
     /// Returns whether the process changes `/proc` before it executes the program, which needs `CAP_SYS_ADMIN`.
     pub fn mounts_before_exec(&self) -> bool {
         self.is_pid1 || self.covers_init_descriptors
+    }
+
+    fn variable(&self, name: &str) -> Option<&(String, String)> {
+        self.environment.iter().find(|(other, _)| other == name)
     }
 
     /// Sets environment variables, except for the reserved ones that lithos sets itself.
@@ -269,6 +289,9 @@ pub struct ProcessSupervisionSpec {
     pub ready: Option<ReadinessCheckSpec>,
     /// The liveness check, which runs once the process is ready.
     pub health: Option<LivenessCheckSpec>,
+    pub post_start: Vec<CheckCommand>,
+    /// These hooks have a `kill_timeout` of their own.
+    pub pre_stop: Vec<CheckCommand>,
 }
 
 impl ProcessSupervisionSpec {
@@ -302,8 +325,9 @@ impl ProcessSupervisionSpec {
     /// Returns the state that is written to disk for `lithos_tree` when the container starts, such as its
     /// kill timeout.
     pub fn initial_runtime_state(&self) -> RunningContainerStatusRecord {
+        let periods = if self.pre_stop.is_empty() { 1 } else { 2 };
         RunningContainerStatusRecord {
-            kill_timeout: self.max_drain_time() + self.kill_timeout,
+            kill_timeout: self.max_drain_time() + self.kill_timeout * periods,
             reports_health: self.reports_health,
             drains_requests: self.drains_requests,
             ..RunningContainerStatusRecord::default()
@@ -312,12 +336,24 @@ impl ProcessSupervisionSpec {
 }
 
 impl ContainerSpec {
-    /// Sets environment variables for the main process and for the commands of its health checks.
+    /// Sets environment variables for the main process, its hooks and the commands of its health checks.
     pub fn set_environment(&mut self, variables: Vec<(String, String)>) {
         for probe in self.supervision.probes_mut() {
             if let Probe::Command(command) = probe {
                 command.process.set_environment(variables.clone());
             }
+        }
+        for hook in self
+            .supervision
+            .post_start
+            .iter_mut()
+            .chain(&mut self.supervision.pre_stop)
+        {
+            // A hook's own value takes precedence.
+            let is_inherited =
+                |(name, _): &(String, String)| hook.process.variable(name) == self.process.variable(name);
+            let inherited = variables.iter().cloned().filter(is_inherited).collect();
+            hook.process.set_environment(inherited);
         }
         self.process.set_environment(variables);
     }

@@ -35,15 +35,7 @@ impl ContainerExecSession {
     ) -> Option<ContainerExecSession> {
         let [client, stdin, stdout, stderr] = <[OwnedFd; 4]>::try_from(fds).ok()?;
         let client = FdPassingSocket::inherited(client).ok()?;
-        let mut process = ContainerProcessSpec {
-            program: request.program,
-            arguments: request.arguments,
-            is_pid1: false,
-            covers_init_descriptors: false,
-            pid_variables: Vec::new(),
-            output: None,
-            ..service.clone()
-        };
+        let mut process = service.for_other_program(&request.program, &request.arguments);
         let descriptors = ServiceFileDescriptors {
             output: [Some(stdout.as_fd()), Some(stderr.as_fd())],
             sockets: &[(stdin, 0)],

@@ -2,7 +2,7 @@
 //! reaps orphaned processes.
 
 use std::io;
-use std::os::fd::OwnedFd;
+use std::os::fd::{BorrowedFd, OwnedFd};
 use std::time::{Duration, Instant};
 
 use common::dns::server::DnsServer;
@@ -17,6 +17,7 @@ use super::drain::RequestDrain;
 use super::exec_session::ContainerExecSession;
 use super::health::liveness::LivenessProblem;
 use super::health::{HealthCheckEvent, ServiceHealthMonitor};
+use super::hooks::HookState;
 use super::logger::ContainerLogger;
 use super::oom::OomKillMonitor;
 use super::record::ExitRecordWriter;
@@ -71,6 +72,7 @@ pub struct ContainerInitProcess {
     /// Set from the exit of a stopping main process until the other processes have exited too.
     pub orphans: Option<process::OrphanSignaller>,
     pub exec_sessions: Vec<ContainerExecSession>,
+    pub hooks: HookState,
 }
 
 /// Time that init waits before it releases unused memory, after the service has started or written output.
@@ -86,11 +88,18 @@ type SpawnServiceFn = fn(
 ) -> io::Result<ChildProcess>;
 
 impl ContainerInitProcess {
-    /// Returns the capabilities that init keeps: those of the service, and those needed to signal the service and
+    /// Returns the capabilities that init keeps: those of the service and its hooks, and those needed to signal the service and
     /// to switch to its user.
     pub fn capabilities(&self) -> CapabilitySet {
-        self.process
-            .capabilities
+        let hooks = self
+            .supervision
+            .post_start
+            .iter()
+            .chain(&self.supervision.pre_stop);
+        hooks
+            .fold(self.process.capabilities, |all, hook| {
+                all.union(hook.process.capabilities)
+            })
             .union(CapabilitySet::KILL)
             .union(CapabilitySet::SETUID)
             .union(CapabilitySet::SETGID)
@@ -117,7 +126,11 @@ impl ContainerInitProcess {
     /// `lithos_tree` does not hold a descriptor for every running container. The daemon's exit status is
     /// later written to the `.exit` file. For a one-off command, the socket stays open, because `lithos_cmd`
     /// waits for the exit status on it.
-    fn report_readiness(&mut self, is_ready: bool) {
+    pub(super) fn report_readiness(&mut self, is_ready: bool) {
+        self.hooks.has_passed_readiness_check = is_ready;
+        if is_ready && self.hooks.delays_readiness {
+            return;
+        }
         self.record.set_ready(is_ready);
         self.send_message(&KnotStartChannelMessage::Ready(is_ready));
         if is_ready && self.daemon && !self.supervision.restart_in_place && !self.supervision.reports_health {
@@ -149,14 +162,8 @@ impl ContainerInitProcess {
 
     fn spawn_with(&self, health: &ServiceHealthMonitor, spawn: SpawnServiceFn) -> io::Result<ChildProcess> {
         let process = health.with_notify_environment(&self.process);
-        let relayed = self.relay.as_ref().map(ServiceOutputRelay::outputs);
-        let output_fd = |n: usize| {
-            relayed
-                .filter(|_| !self.inherits_output[n])
-                .map(|outputs| outputs[n])
-        };
         let descriptors = ServiceFileDescriptors {
-            output: [output_fd(0), output_fd(1)],
+            output: self.output_fds(),
             sockets: &self.sockets,
             terminal: match &self.relay {
                 Some(relay) if relay.is_terminal() => ServiceTerminalMode::FromStdin,
@@ -165,6 +172,12 @@ impl ContainerInitProcess {
             },
         };
         spawn(&process, &self.ids, &descriptors)
+    }
+
+    /// Returns the service's stdout and stderr, or `None` for an inherited stream.
+    pub(super) fn output_fds(&self) -> [Option<BorrowedFd<'_>>; 2] {
+        let relayed = self.relay.as_ref().map(ServiceOutputRelay::outputs);
+        [0, 1].map(|n| Some(relayed?[n]).filter(|_| !self.inherits_output[n]))
     }
 
     /// Returns `true` if the container runs in a terminal, whose Ctrl-C must reach the service.
@@ -206,6 +219,7 @@ impl ContainerInitProcess {
             let deadlines = [
                 main.deadline(),
                 health.deadline(),
+                self.hooks.runner.as_ref().map(|runner| runner.deadline()),
                 drain.as_ref().map(RequestDrain::deadline),
                 immediately,
                 trim_at,
@@ -295,6 +309,7 @@ impl ContainerInitProcess {
             }
             drain.take_if(|drain| self.poll_drain(drain, &mut main, &health, now));
             actions.extend(main.deadline_passed(now));
+            actions.extend(self.poll_hooks(&mut main));
             if let Some(code) = self.perform(actions, &mut main, &mut child, &mut health)? {
                 return Ok(code);
             }
@@ -340,8 +355,9 @@ impl ContainerInitProcess {
         self.send_message(&KnotStartChannelMessage::Check(check));
     }
 
-    /// Starts the health checks for a service that has just started.
+    /// Starts the hooks and health checks of a service that has just started.
     fn start_health_checks(&mut self, health: &mut ServiceHealthMonitor) {
+        self.hooks = HookState::start(&self.supervision.post_start);
         if health.start(Instant::now()) {
             self.report_readiness(true);
         }
@@ -438,6 +454,10 @@ impl ContainerInitProcess {
                         main_status = Some(status);
                     }
                     health.on_child_exit(pid, status);
+                    self.hooks
+                        .runner
+                        .iter_mut()
+                        .for_each(|runner| runner.on_child_exit(pid, status));
                     self.exec_sessions
                         .retain_mut(|session| !session.on_child_exit(pid, status));
                     continue;
@@ -490,6 +510,7 @@ impl ContainerInitProcess {
                     health.mark_stopping();
                     // An interactive shell ignores the stop signal and would use up the kill timeout.
                     self.exec_sessions.clear();
+                    self.hooks.runner = None;
                 }
                 MainProcessAction::SignalRemaining(signal) => {
                     // This fails only if the last process has just exited, which the next SIGCHLD reports.
@@ -505,6 +526,7 @@ impl ContainerInitProcess {
                     self.warn_if_daemonized(&outcome);
                     self.record.record_exit(&outcome);
                     health.cancel();
+                    self.hooks.runner = None;
                     self.send_message(&KnotStartChannelMessage::Exit(outcome));
                 }
                 MainProcessAction::ReportStopTimeout { after, uptime } => {

@@ -114,10 +114,15 @@ impl ContainerLogger {
     /// Repeats the warnings as the last output of a failing process, because failure reports show only that output.
     fn repeat_warnings(&self) {
         for warning in &self.warnings {
-            let (time, text) = (self.formatter.timestamp(), format!("lithos: {warning}"));
-            let line = self.formatter.line(&time, "stderr", text.as_bytes(), false);
-            let _ = self.append(&line);
+            self.add_to_stderr(warning);
         }
+    }
+
+    /// Writes a message of lithos among the service's own error output.
+    pub fn add_to_stderr(&self, message: &str) {
+        let (time, text) = (self.formatter.timestamp(), format!("lithos: {message}"));
+        let line = self.formatter.line(&time, "stderr", text.as_bytes(), false);
+        let _ = self.append(&line);
     }
 
     /// Logs the exit of the process.

@@ -4,6 +4,7 @@ pub mod command_output;
 mod drain;
 pub mod exec_session;
 pub mod health;
+pub mod hooks;
 pub mod init;
 pub mod logger;
 pub mod oom;

@@ -65,6 +65,15 @@ pub struct MainProcessStateMachine {
     /// The wait status of a main process that has exited, and whether the OOM killer was involved. Both are
     /// stored here until the container's other processes have exited too.
     deferred_exit: Option<(ChildWaitStatus, bool)>,
+    pre_stop: PreStopState,
+}
+
+/// The progress of the `pre-stop` hooks, which delay the stop signal.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum PreStopState {
+    Pending,
+    Running,
+    Done,
 }
 
 impl MainProcessStateMachine {
@@ -87,6 +96,7 @@ impl MainProcessStateMachine {
             interrupted_until: None,
             is_last_run: false,
             deferred_exit: None,
+            pre_stop: PreStopState::Pending,
         }
     }
 
@@ -175,7 +185,22 @@ impl MainProcessStateMachine {
         }
     }
 
-    /// Handles a failed liveness check.
+    /// Returns `true` once, when only the `pre-stop` hooks delay the stop signal. The caller then runs them.
+    pub fn begin_pre_stop(&mut self) -> bool {
+        let is_due = matches!(self.life.phase(), Phase::Stopping(_, StopStep::Signal));
+        if !is_due || self.pre_stop != PreStopState::Pending {
+            return false;
+        }
+        self.pre_stop = PreStopState::Running;
+        true
+    }
+
+    pub fn end_pre_stop(&mut self, now: Instant) -> Vec<MainProcessAction> {
+        self.pre_stop = PreStopState::Done;
+        self.deadline_passed(now)
+    }
+
+    /// Handles a failed liveness check or `post-start` hook.
     pub fn on_unhealthy(&mut self, now: Instant) -> Vec<MainProcessAction> {
         if !self.is_running() {
             return Vec::new();
@@ -196,6 +221,7 @@ impl MainProcessStateMachine {
     /// Records that the process was restarted.
     pub fn on_restart(&mut self, now: Instant) {
         self.apply(|_| Event::Started, now);
+        self.pre_stop = PreStopState::Pending;
         self.started = now;
     }
 
@@ -270,7 +296,11 @@ impl MainProcessStateMachine {
             return self.on_remaining_exited(now);
         }
         let time = self.clock.read(now);
-        match self.life.poll(&self.rules(), false, time) {
+        let awaits_hooks = !self.config.pre_stop.is_empty() && self.pre_stop != PreStopState::Done;
+        match self
+            .life
+            .poll(&self.rules(), awaits_hooks && self.life.is_stopping(), time)
+        {
             Some(Action::Start) => vec![MainProcessAction::Start],
             Some(Action::Stop) => {
                 self.signalled_at = now;

@@ -70,7 +70,7 @@ fn run(project: &VaggaProject, _: &VaggaGlobalOptions, options: Options) -> Resu
             .compose
             .services
             .values()
-            .filter(|service| service.is_active);
+            .filter(|service| service.is_active && service.pre_start_of().is_none());
         services
             .map(|service| image_name(project, &service.name) + "\n")
             .collect()

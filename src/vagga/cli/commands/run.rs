@@ -117,10 +117,10 @@ fn run_remotely(globals: &VaggaGlobalOptions, options: RemoteOptions) -> Result<
     // The plain command has no entrypoint, so the replacement is simply its first word.
     let entrypoint = flags.entrypoint.clone().filter(|program| !program.is_empty());
     let argv = Vec::from_iter(entrypoint.into_iter().chain(options.program).chain(options.args));
-    if argv.is_empty() {
-        return Err(REMOTE.usage_failure("Argument command is required"));
-    }
     let command = match flags.entrypoint {
+        // A job has a command of its own, which has the job's name.
+        None if argv.is_empty() => common::application::process::process_name(&options.service),
+        Some(_) if argv.is_empty() => return Err(REMOTE.usage_failure("Argument command is required")),
         Some(_) => run_command_name(&options.service),
         None => entrypoint_command_name(&options.service),
     };

@@ -29,7 +29,11 @@ pub fn describe(project: &ComposeProject, root: &Path) -> Result<Value, String> 
         home: project.host.home.as_deref(),
     };
     let mut services = Object::new();
-    for service in project.services.values().filter(|service| service.is_active) {
+    let declared = project
+        .services
+        .values()
+        .filter(|service| service.pre_start_of().is_none());
+    for service in declared.filter(|service| service.is_enabled) {
         if let Some(problem) = service.environment.unread_files.first() {
             return Err(problem.to_line());
         }
@@ -65,6 +69,12 @@ pub fn describe(project: &ComposeProject, root: &Path) -> Result<Value, String> 
         }
     }
     described.insert("name".into(), json!(project.name));
+    let (jobs, services): (Object, Object) = services
+        .into_iter()
+        .partition(|(_, keys)| keys.get("triggers").is_some());
+    if !jobs.is_empty() {
+        described.insert("jobs".into(), jobs.into());
+    }
     described.insert("services".into(), services.into());
     let mut described = Value::from(described);
     escape_dollars(&mut described);

@@ -30,7 +30,9 @@ pub fn load(
     depth: u32,
 ) -> Result<ComposeYamlNode, String> {
     let mut document = parse(project, file, dir, filler)?;
-    extend_from_files(project, &mut document, dir, filler)?;
+    for section in super::WORKLOAD_SECTIONS {
+        extend_from_files(project, &mut document, section, dir, filler)?;
+    }
     let included = document.get("include").cloned();
     for item in included.iter().flat_map(ComposeYamlNode::list) {
         if depth >= MAX_INCLUDE_DEPTH {
@@ -142,6 +144,7 @@ fn file_exists(project: &ConfinedRootDir, file: &str) -> bool {
 fn extend_from_files(
     project: &ConfinedRootDir,
     document: &mut ComposeYamlNode,
+    section: &str,
     dir: &str,
     filler: &mut ComposeInterpolator<'_>,
 ) -> Result<(), String> {
@@ -159,7 +162,7 @@ fn extend_from_files(
                 path: path.into(),
                 dir: parent_dir(path).into(),
                 services: other
-                    .get("services")
+                    .get(section)
                     .cloned()
                     .unwrap_or_else(|| ComposeYamlNode::empty_map(&other.location)),
             };
@@ -168,7 +171,7 @@ fn extend_from_files(
         Ok(cache.get(path).cloned())
     };
     for service in document
-        .get_mut("services")
+        .get_mut(section)
         .into_iter()
         .flat_map(ComposeYamlNode::values_mut)
     {

@@ -21,6 +21,9 @@ use crate::variables::{ComposeHostInputs, InterpolationContext, InterpolationSco
 
 pub const PROJECT_NAME_VARIABLE: &str = "COMPOSE_PROJECT_NAME";
 
+/// The top-level keys whose entries describe containers. An entry can extend only one of its own section.
+const WORKLOAD_SECTIONS: [&str; 2] = ["services", "jobs"];
+
 /// File names that Compose looks for, in order of preference.
 pub const COMPOSE_FILE_NAMES: [&str; 4] = [
     "compose.yaml",
@@ -204,23 +207,24 @@ pub fn load_merged<'a>(
         config.merge("", document::load(project, file, dir, &mut interpolator, 0)?);
     }
     let services = config.get("services").filter(|s| !s.entries().is_empty());
-    let services = services.ok_or_else(|| {
+    services.ok_or_else(|| {
         format!(
             "{first}: no `services` are defined; list the services under a top-level `services` key \
              (Compose file format version 1, which lacks that key, is not supported)"
         )
     })?;
-    let merged = Rc::new(ComposeServiceFile {
-        path: String::new(),
-        dir: dir.into(),
-        services: services.clone(),
-    });
-    for item in config
-        .get_mut("services")
-        .into_iter()
-        .flat_map(ComposeYamlNode::values_mut)
-    {
-        *item = extends::resolve(&merged, item, &mut |_| Ok(None), variables.budget())?;
+    for section in WORKLOAD_SECTIONS {
+        let Some(services) = config.get_mut(section) else {
+            continue;
+        };
+        let merged = Rc::new(ComposeServiceFile {
+            path: String::new(),
+            dir: dir.into(),
+            services: services.clone(),
+        });
+        for item in services.values_mut() {
+            *item = extends::resolve(&merged, item, &mut |_| Ok(None), variables.budget())?;
+        }
     }
     let notes = interpolator.notes;
     let name = variable_name.or_else(|| usable_name(config.get_text("name")?));

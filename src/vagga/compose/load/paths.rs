@@ -63,12 +63,14 @@ pub fn rebase(document: &mut ComposeYamlNode, dir: &str) {
     if dir.is_empty() {
         return;
     }
-    for service in document
-        .get_mut("services")
-        .into_iter()
-        .flat_map(ComposeYamlNode::values_mut)
-    {
-        rebase_service(service, dir);
+    for section in super::WORKLOAD_SECTIONS {
+        for service in document
+            .get_mut(section)
+            .into_iter()
+            .flat_map(ComposeYamlNode::values_mut)
+        {
+            rebase_service(service, dir);
+        }
     }
     let volumes = document
         .get_mut("volumes")
@@ -92,6 +94,13 @@ pub fn rebase(document: &mut ComposeYamlNode, dir: &str) {
 }
 
 fn rebase_service(service: &mut ComposeYamlNode, dir: &str) {
+    for step in service
+        .get_mut("pre_start")
+        .into_iter()
+        .flat_map(ComposeYamlNode::list_mut)
+    {
+        rebase_service(step, dir);
+    }
     if let Some(build) = service.get_mut("build") {
         if let (ComposeYamlValue::Map(keys), at) = (&mut build.value, build.location.clone()) {
             keys.push((DEFAULT_CONTEXT_KEY.into(), ComposeYamlNode::from_text(&at, dir)));

@@ -352,7 +352,7 @@ fn merge_entries(
         let position = *positions.entry(name.clone()).or_insert(base.len());
         match base.get_mut(position) {
             Some((_, existing)) if PAIR_KEYS.contains(&key) => *existing = item,
-            Some((_, existing)) if key == "services" => existing.merge("", item),
+            Some((_, existing)) if super::WORKLOAD_SECTIONS.contains(&key) => existing.merge("", item),
             Some((_, existing)) => existing.merge(&name, item),
             None => base.push((name, item)),
         }

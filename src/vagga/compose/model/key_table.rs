@@ -59,7 +59,7 @@ pub(super) const SERVICE: Shape = Keys(&[CONTAINER, WORKLOAD, &[
     row("develop", DEVELOP, ReaderStops, Differs, "a watch rule can have neither wildcards in `path` nor options of `exec`"),
     stops("external_links", STRINGS, "the service does not reach the containers of other projects"),
     stops("provider", Keys(&[&[options("type", Scalar), options("options", Names(&STRING_OR_LIST))]]), NO_EFFECT),
-    honoured("pre_start", List(&Keys(&[CONTAINER, &[honoured("per_replica", Boolean)]]))),
+    honoured("pre_start", List(&Keys(&[CONTAINER, &[PER_REPLICA]]))),
     honoured("post_start pre_stop", List(&HOOK)),
 ]]);
 
@@ -67,14 +67,28 @@ pub(super) const SERVICE: Shape = Keys(&[CONTAINER, WORKLOAD, &[
 const JOB: Shape = Keys(&[CONTAINER, WORKLOAD, &[
     honoured("profiles", STRINGS),
     honoured("extends", EXTENDS),
-    honoured("triggers", Keys(&[&[
-        honoured("manual", Boolean),
-        honoured("schedule", List(&Either(&Scalar, &Keys(&[&[
-            honoured("cron timezone", Scalar),
-            honoured("concurrency", Choice(&["forbid", "queue"])),
-            honoured("missed_fires", Choice(&["one", "skip"])),
-        ]])))),
-    ]])),
+    TRIGGERS,
+]]);
+
+/// The keys that a service has only if [`super::jobs`] has made it from a job or a step.
+pub(super) const JOB_OR_STEP: Shape = Keys(&[&[TRIGGERS, PER_REPLICA]]);
+
+#[rustfmt::skip]
+const PER_REPLICA: KeyRow = stops("per_replica", Boolean, "the step runs once, without the anonymous volumes of the service");
+
+#[rustfmt::skip]
+const TRIGGERS: KeyRow = honoured("triggers", Keys(&[&[
+    row("manual", Boolean, Honoured, Stops, "`vagga run --on` can start the job").unless(&["true"]),
+    row("schedule", List(&Either(&Scalar, &SCHEDULE)), Differs, Honoured, "only `vagga run` starts the job in development"),
+]]));
+
+#[rustfmt::skip]
+const SCHEDULE: Shape = Keys(&[&[
+    honoured("cron timezone", Scalar),
+    row("concurrency", Choice(&["forbid", "queue"]), Differs, Stops, "a run that is due during another one starts after it")
+        .unless(&["queue"]),
+    row("missed_fires", Choice(&["one", "skip"]), Differs, Stops, "after an outage, one run replaces the missed ones")
+        .unless(&["one"]),
 ]]);
 
 /// The keys that services, jobs and `pre_start` have.

@@ -81,6 +81,9 @@ fn describe_rows(shape: Shape, prefix: &str, lines: &mut Vec<(String, Vec<String
             }
             _ => row.consequence,
         };
+        if row.names == "schedule" {
+            describe_rows(row.shape, &path, lines);
+        }
         let (first, rest) = difference.split_at(1);
         let cells = format!(
             "{} | {} | {}{rest}",
@@ -101,6 +104,7 @@ fn the_manual_has_the_table() {
     let mut lines = Vec::new();
     for (shape, prefix) in [
         (SERVICE, ""),
+        (super::key_table::JOB_OR_STEP, ""),
         (NETWORK, "networks.NAME."),
         (VOLUME, "volumes.NAME."),
         (SECRET, "secrets.NAME."),

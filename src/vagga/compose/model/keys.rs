@@ -5,7 +5,7 @@ use vagga_base::image_name::OciPlatform;
 use super::build::{ImageSource, default_platform, image_source};
 use super::differences::{RefusedSetting, ServiceDifferences};
 use super::key_schema::{Effect, KeyRow, Shape, keys_of};
-use super::key_table::{CONFIG, NETWORK, SECRET, SERVICE, VOLUME};
+use super::key_table::{CONFIG, JOB_OR_STEP, NETWORK, SECRET, SERVICE, VOLUME};
 use super::secrets::definition_name;
 use super::{ModelSource, mounts, privileges};
 use crate::load::paths::project_relative;
@@ -60,6 +60,7 @@ impl<'a> SettingFinder<'a> {
     fn settings(&self) -> Vec<Setting<'a>> {
         let mut found = Vec::new();
         self.collect(SERVICE, self.item, "", "", &mut found);
+        self.collect(JOB_OR_STEP, self.item, "", "", &mut found);
         for (section, shape) in [
             ("networks", NETWORK),
             ("volumes", VOLUME),
@@ -99,7 +100,8 @@ impl<'a> SettingFinder<'a> {
                 }
             }
             Some(Shape::Keys(groups)) => {
-                for (name, value) in node.entries() {
+                // Each step is a service, which reports its own settings.
+                for (name, value) in node.entries().iter().filter(|(name, _)| name != "pre_start") {
                     let Some((_, row)) = keys_of(groups).find(|(known, _)| known == name) else {
                         continue;
                     };
@@ -230,7 +232,13 @@ pub(super) fn find_unsupported(
 fn add_development_notes(finder: &SettingFinder, differences: &mut ServiceDifferences) {
     for setting in finder.settings() {
         let key = &setting.key;
-        if setting.effect == Effect::Differs {
+        if key == "triggers.schedule" {
+            differences.development.push(
+                setting
+                    .value
+                    .warning(format!("{key}: {}", setting.row.consequence)),
+            );
+        } else if setting.effect == Effect::Differs {
             let note = setting
                 .value
                 .warning(format!("{key} has no effect in development"));

@@ -16,7 +16,11 @@ pub(super) fn check(document: &ComposeYamlNode) -> Result<(), String> {
     let mut lines = Vec::new();
     check_value(key_table::PROJECT, "", document, &mut lines);
     let networks = document.get_entries("networks");
-    for (_, service) in document.get_entries("services") {
+    let workloads = document
+        .get_entries("services")
+        .iter()
+        .chain(document.get_entries("jobs"));
+    for service in workloads.flat_map(|(_, item)| item.get_list("pre_start").into_iter().chain([item])) {
         for (name, _, entry) in service.get_pairs("networks") {
             if name != "default" && networks.iter().all(|(key, _)| *key != name) {
                 let location = &entry.location;

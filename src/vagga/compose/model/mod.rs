@@ -7,8 +7,10 @@ pub mod build;
 pub mod differences;
 pub mod environment;
 mod healthcheck;
+mod hooks;
 mod host_ports;
 mod image_references;
+mod jobs;
 mod key_schema;
 mod key_table;
 #[cfg(test)]
@@ -34,6 +36,7 @@ use std::rc::Rc;
 
 use sys::path::ConfinedRootDir;
 
+pub use self::hooks::IgnoredHooks;
 use self::host_ports::HostPorts;
 pub use self::service::{ComposeService, Dependency, Label};
 use self::spec::SpecReader;
@@ -59,7 +62,7 @@ pub struct ComposeProject {
     pub volume_names: BTreeMap<String, String>,
     /// The merged Compose files, without the files that they include.
     pub files: Vec<String>,
-    /// All services, including those of inactive profiles.
+    /// All services, including those of inactive profiles, the jobs and the `pre_start` steps.
     pub services: BTreeMap<String, Rc<ComposeService>>,
     /// The volumes that are declared as `external`. `vagga down -v` keeps them.
     pub external_volume_names: Vec<String>,
@@ -130,19 +133,20 @@ impl ComposeProject {
         context: &InterpolationContext,
     ) -> Result<Self, String> {
         let load::MergedFiles {
-            document,
+            mut document,
             variables,
             mut notes,
             name,
             has_directory_name,
         } = load::load_merged(root, &files, context)?;
+        known_keys::check(&document)?;
+        jobs::translate(&mut document, &variables)?;
         if let Some((_, excess)) = document.get_entries("services").get(MAX_SERVICES) {
             return Err(format!(
                 "{}: a project can have at most {MAX_SERVICES} services; split it into several projects",
                 excess.location
             ));
         }
-        known_keys::check(&document)?;
         let source = ModelSource {
             root,
             document: &document,

@@ -9,6 +9,7 @@ use common::service::{ServiceRestartPolicy, ServiceSpec};
 use super::build::{self, ComposeBuild, ImageSource};
 use super::differences::ServiceDifferences;
 use super::environment::ServiceEnvironment;
+use super::jobs::{JobTriggers, OWNER_KEY};
 use super::mounts::ComposeMount;
 use super::ports::PortEntry;
 use super::secrets::{FileContent, MountedFile, SECRETS_DIR};
@@ -29,7 +30,11 @@ pub struct ComposeService {
     pub location: Rc<str>,
     pub profiles: Vec<String>,
     /// Whether the service has no profiles, or `COMPOSE_PROFILES` activates one of them.
+    pub is_enabled: bool,
+    /// Whether `up` starts the service without naming it. A job is never active.
     pub is_active: bool,
+    /// Set for an entry of `jobs`.
+    pub triggers: Option<JobTriggers>,
     pub replicas: Option<u32>,
 
     pub image: Option<String>,
@@ -107,13 +112,17 @@ impl ComposeService {
         };
         let mounts = item.get_list("volumes").into_iter();
         let networks = network::read_networks(source.document, name, item);
+        let is_enabled = profiles.is_empty() || profiles.iter().any(is_activated);
+        let triggers = JobTriggers::read(item);
         Ok(ComposeService {
             name: name.into(),
             spec: ServiceSpec::default(),
             differences: ServiceDifferences::default(),
             index,
             location: item.location.clone(),
-            is_active: profiles.is_empty() || profiles.iter().any(is_activated),
+            is_enabled,
+            is_active: is_enabled && triggers.is_none(),
+            triggers,
             profiles,
             replicas: limits::read_replicas(item).and_then(Result::ok),
             image: item.get_string("image"),
@@ -141,6 +150,11 @@ impl ComposeService {
     /// Returns the location of the key at `path`, such as `deploy.labels`, if the service has that key.
     pub fn key_location(&self, path: &str) -> Option<&str> {
         Some(&self.definition.get_nested(path)?.location)
+    }
+
+    /// Returns the name of the service that has this one among its `pre_start` steps.
+    pub fn pre_start_of(&self) -> Option<&str> {
+        self.definition.get_text(OWNER_KEY)
     }
 
     /// Returns the reason why vagga cannot run the service.
@@ -194,12 +208,12 @@ impl ComposeService {
 
     /// Returns the service's profiles if none of them is active, and otherwise nothing.
     pub fn inactive_profiles(&self) -> &[String] {
-        if self.is_active { &[] } else { &self.profiles }
+        if self.is_enabled { &[] } else { &self.profiles }
     }
 
     /// Returns whether `other` is active when this service runs. Naming a service activates its profiles.
     pub fn activates(&self, other: &ComposeService) -> bool {
-        other.is_active
+        other.is_enabled
             || other
                 .profiles
                 .iter()

@@ -36,7 +36,7 @@ impl SpecReader<'_> {
         let environment = &service.environment;
         let variables = environment.variables.iter();
         let environ = variables.filter_map(|variable| Some((variable.name.clone(), variable.value.clone()?)));
-        let is_job = self.is_job();
+        let is_job = self.is_job() || service.triggers.is_some() || service.pre_start_of().is_some();
         let watch_rules = item.get("develop").map(|develop| develop.get_list("watch"));
         let spec = ServiceSpec {
             container: service.name.clone(),
@@ -75,6 +75,9 @@ impl SpecReader<'_> {
                 .flatten()
                 .filter_map(|rule| self.differences.in_development(watch::read_rule(rule)))
                 .collect(),
+            post_start: self.hooks("post_start"),
+            pre_stop: self.hooks("pre_stop"),
+            pre_start_of: service.pre_start_of().map(String::from),
             // The image and `user` determine the IDs.
             user_id: 0,
             group_id: 0,
@@ -96,6 +99,7 @@ impl SpecReader<'_> {
                 .dropped_inputs
                 .extend_from_slice(&build.dropped_inputs);
         }
+        self.check_jobs();
         self.check_shared_names();
         keys::find_unsupported(self.source, item, &mut self.differences);
         (spec, self.differences)
@@ -193,6 +197,7 @@ impl SpecReader<'_> {
                 kept.restart_with.push(name.clone());
             }
         }
+        kept.after.extend(self.earlier_steps());
         kept
     }
 }

@@ -6,13 +6,15 @@ use crate::load::tree::{ComposeYamlNode, ComposeYamlValue};
 use crate::variables::{ReferenceForm, VariableReference};
 
 /// Keys that have no effect on a release.
-const IGNORED_KEYS: [&str; 7] = [
+const IGNORED_KEYS: [&str; 8] = [
     "annotations",
     "cache_from",
     "cache_to",
     "develop",
     "labels",
     "logging",
+    // Each step is a service with its own uses.
+    "pre_start",
     "pull_policy",
 ];
 
@@ -169,16 +171,22 @@ fn add_uses(uses: &mut Vec<VariableUse>, node: &ComposeYamlNode, path: &[&str], 
                     {
                         VariableNeed::Never
                     }
-                    ["command" | "entrypoint"] | ["healthcheck", "test"] if !is_program => {
+                    ["command" | "entrypoint"]
+                    | ["healthcheck", "test"]
+                    | ["post_start" | "pre_stop", "command"]
+                        if !is_program =>
+                    {
                         VariableNeed::AtStart
                     }
-                    ["secrets", "content"] => VariableNeed::AtStart,
+                    ["secrets", "content"] | ["post_start" | "pre_stop", "environment", ..] => {
+                        VariableNeed::AtStart
+                    }
                     ["ports"] if reference.precedes_colon => VariableNeed::HostPort,
                     ["ports", "published" | "host_ip"] => VariableNeed::HostPort,
                     _ => VariableNeed::AtExport,
                 };
                 uses.push(VariableUse {
-                    is_split: index.is_none() && matches!(path, ["command" | "entrypoint"]),
+                    is_split: index.is_none() && matches!(path, [.., "command" | "entrypoint"]),
                     is_build_argument: matches!(path, ["build", "args", ..]),
                     ..VariableUse::new(
                         reference.clone(),

@@ -12,6 +12,7 @@ use vagga_base::expansion::InputExpansionByteBudget;
 
 use crate::ConfigImportWarning;
 use crate::files::read_project_file;
+use crate::model::IgnoredHooks;
 
 /// Everything outside the project's files that affects the model of a Compose file.
 #[derive(Debug, Clone, Default)]
@@ -44,6 +45,7 @@ pub struct ComposeHostInputs {
     pub env_files: BTreeMap<String, BTreeMap<String, String>>,
     /// The variables that a deployment may leave unset.
     pub optional_variables: BTreeSet<String>,
+    pub ignored_hooks: Option<IgnoredHooks>,
 }
 
 /// The effect of a variable reference if the variable is unset.

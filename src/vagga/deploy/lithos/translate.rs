@@ -99,6 +99,8 @@ pub fn container_file(
         max_restarts,
         tty,
         stdin_open,
+        post_start,
+        pre_stop,
         network,
         production:
             ProductionSettings {
@@ -124,6 +126,7 @@ pub fn container_file(
         container: _,
         dependencies: _,
         job: _,
+        pre_start_of: _,
         restart: _,
         // `warnings` and the planner report this field as a difference.
         unset_environ: _,
@@ -173,6 +176,14 @@ pub fn container_file(
             .filter(|_| privileges.limits_production_capabilities()),
         sysctls: sysctls.clone(),
         umask: *umask,
+        post_start: post_start
+            .iter()
+            .map(|hook| hook.map_text(escape_variable_syntax))
+            .collect(),
+        pre_stop: pre_stop
+            .iter()
+            .map(|hook| hook.map_text(escape_variable_syntax))
+            .collect(),
         max_restarts: max_restarts.filter(|_| is_daemon),
         tcp_ports: passed_socket(common.pass_tcp_socket.as_deref(), note)
             .into_iter()

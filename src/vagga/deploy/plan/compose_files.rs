@@ -58,6 +58,7 @@ pub fn report_inactive_services(values: &ProductionValues, processes: &[PlannedR
     let config = &values.file.config;
     let inactive = values.production.services.iter().filter(|(name, service)| {
         !service.profiles.is_empty()
+            && service.pre_start_of().is_none()
             && !config.instances.contains_key(*name)
             && !processes
                 .iter()

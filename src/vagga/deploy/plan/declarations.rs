@@ -30,6 +30,7 @@ fn adapt_spec(project: &VaggaProject, process: &mut PlannedReleaseProcess) -> Ve
         dependencies: _,
         checks: _,
         job: _,
+        pre_start_of: _,
         restart: _,
         network: _,
         common: _,
@@ -40,6 +41,8 @@ fn adapt_spec(project: &VaggaProject, process: &mut PlannedReleaseProcess) -> Ve
         supplementary_gids: _,
         external_user_id: _,
         stop: _,
+        post_start: _,
+        pre_stop: _,
         max_restarts: _,
         tty: _,
         stdin_open: _,
@@ -141,7 +144,7 @@ pub fn check(
     for service in project.compose.services.values() {
         let name = &process_name(&service.name);
         let is_expected =
-            !deployed.is_empty() && service.is_active && file.config.instances.get(name) != Some(&0);
+            !deployed.is_empty() && service.is_enabled && file.config.instances.get(name) != Some(&0);
         if let (Some(reason), true) = (service.skip_reason(), is_expected) {
             let problem = format!("The service {name} cannot be deployed: {}", reason.to_line());
             let step = AnswerStep::confirm(

@@ -1,4 +1,4 @@
-//! Applies the deploy file's `timeout` and `time-zone`.
+//! Applies the deploy file's `timeout` and `time-zone`. The `timezone` of a Compose job takes precedence.
 
 use common::config::duration;
 use vagga_base::failure::VaggaError;
@@ -30,7 +30,12 @@ pub fn apply(
     let rule = rule.transpose().map_err(|e| file.error(&["time-zone"], &e))?;
     for process in processes {
         if process.release.schedule.is_some() {
-            process.release.time_zone.clone_from(&rule);
+            let own = process
+                .declared()
+                .and_then(|job| job.triggers.as_ref()?.time_zone.as_deref());
+            let own = own.map(|name| checkout.time_zone_rule(name)).transpose();
+            let own = own.map_err(|reason| VaggaError::new(format!("{}: {reason}", process.location())))?;
+            process.release.time_zone = own.or_else(|| rule.clone());
         }
         let limit = file
             .config

@@ -8,6 +8,7 @@ use vagga_compose::words;
 use super::problems::DeploymentProblems;
 use super::process::PlannedReleaseProcess;
 use super::production::DeploymentContext;
+use crate::deploy_file::ApplicationDeployConfig;
 use crate::known_programs::django;
 
 /// Leaves space for a number and for the suffix of a scheduled run.
@@ -16,6 +17,7 @@ const SHELL_OPERATORS: [&str; 6] = ["&&", "||", "|", ">", ">>", "<"];
 const ENTRYPOINT_OPTION: &str = "--entrypoint";
 
 /// An entry of the form `[--entrypoint PROGRAM] SERVICE [ARGUMENT…]`.
+#[derive(Default)]
 pub struct ServiceJobEntry {
     /// Replaces the entry point of the service. An empty string removes it.
     pub entrypoint: Option<String>,
@@ -92,6 +94,20 @@ pub fn wait_for_unlisted_jobs(processes: &mut [PlannedReleaseProcess], step: &st
     let earlier = Vec::from_iter(earlier.map(|job| job.name.clone()));
     if let Some(process) = processes.iter_mut().find(|process| process.name == step) {
         process.release.after.extend(earlier);
+    }
+}
+
+/// Deploys each `pre_start` step only with its service, unless `instances` names the step.
+pub fn follow_owners(processes: &mut [PlannedReleaseProcess], config: &ApplicationDeployConfig) {
+    let deployed = processes.iter().filter(|process| process.release.instances > 0);
+    let deployed = BTreeSet::from_iter(deployed.map(|process| process.name.clone()));
+    for step in processes
+        .iter_mut()
+        .filter(|process| !config.instances.contains_key(&process.name))
+    {
+        if let Some(owner) = &step.info.pre_start_of {
+            step.release.instances = deployed.contains(owner).into();
+        }
     }
 }
 

@@ -77,9 +77,19 @@ impl PlannedReleaseProcess {
         self.name != self.original_name
     }
 
-    /// Returns whether the process runs only when a user requests it.
+    pub fn is_compose_job(&self) -> bool {
+        !self.is_copy()
+            && self
+                .declared()
+                .is_some_and(|declared| declared.triggers.is_some())
+    }
+
+    /// Returns whether the process is an optional command, which runs only when a user requests it. A Compose job is not
+    /// optional, so it gets all checks.
     pub fn is_on_demand(&self) -> bool {
-        self.release.kind == ReleaseProcessKind::Command && self.release.schedule.is_none()
+        self.release.kind == ReleaseProcessKind::Command
+            && self.release.schedule.is_none()
+            && !self.is_compose_job()
     }
 
     /// Returns whether the process comes from a Compose file, directly or through a saved translation.

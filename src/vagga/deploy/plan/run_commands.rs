@@ -33,9 +33,10 @@ fn command_name(prefix: &str, name: &str) -> String {
 pub fn add(project: &VaggaProject, processes: &mut Vec<PlannedReleaseProcess>) {
     let mut originals = processes.clone();
     originals.sort_by_key(|process| !process.is_service());
-    let services = originals
-        .iter()
-        .filter(|process| process.release.kind != ReleaseProcessKind::Command && !process.is_copy());
+    let services = originals.iter().filter(|process| {
+        (process.release.kind != ReleaseProcessKind::Command || process.is_compose_job())
+            && !process.is_copy()
+    });
     let by_service = services.map(|process| (&process.name, process));
     let by_container = originals.iter().map(|process| (&process.info.container, process));
     for (name, original) in
@@ -89,6 +90,8 @@ fn command_like(
     process.original_name.clone_from(&original.original_name);
     process.info.run = run;
     process.info.common = Default::default();
+    process.info.post_start.clear();
+    process.info.pre_stop.clear();
     process.info.checks.ready = None;
     process.info.checks.health = None;
     process

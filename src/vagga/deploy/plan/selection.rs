@@ -17,6 +17,7 @@ use common::application::job_schedule;
 use common::application::process::{ReleaseProcessKind, is_process_name, process_name, process_names};
 use common::escape::shell_quote_if_needed;
 use vagga_base::failure::VaggaError;
+use vagga_compose::{PROFILE_ALIAS_PREFIX, UP_COMMAND};
 use vagga_project::config::{
     CommandScriptOrArgv, ProjectCommandConfig, ProjectConfig, ServiceCommandConfig, ServiceGroupConfig,
     ServiceSpec, VaggaProject, VaggaVolumeConfig, references,
@@ -69,6 +70,7 @@ pub fn select_and_check(
     planner.mark_one_shot_services();
     planner.add_jobs()?;
     planner.add_scheduled_services()?;
+    planner.add_compose_jobs(group)?;
     planner.apply_instances()?;
     planner.add_commands()?;
     planner.apply_settings()?;
@@ -270,6 +272,7 @@ impl<'a> ReleasePlanner<'a, '_> {
         ] {
             *names = process_names(names);
         }
+        process.info.pre_start_of = info.pre_start_of.as_deref().map(process_name);
         process.child = Some(child.0.into());
         process.requests_healthcheck = is_healthcheck_requested(child.0, info, child.1);
         let compose = &self.project.compose;
@@ -520,6 +523,10 @@ impl<'a> ReleasePlanner<'a, '_> {
             run => *run = CommandScriptOrArgv::Command(arguments.clone()),
         }
         job.info.checks.healthcheck = None;
+        if !arguments.is_empty() {
+            job.info.post_start.clear();
+            job.info.pre_stop.clear();
+        }
         job.info.common.pass_tcp_socket = None;
         job.release.is_setup = false;
         job.release.schedule = None;
@@ -582,10 +589,38 @@ impl<'a> ReleasePlanner<'a, '_> {
         Ok(())
     }
 
+    /// Adds the entries of Compose's `jobs` as commands. The deploy file's `schedule` takes precedence over their own.
+    fn add_compose_jobs(&mut self, group: &str) -> Result<(), Refusal> {
+        let profile = group.strip_prefix(PROFILE_ALIAS_PREFIX);
+        let project = self.project;
+        if !self.visited.contains(UP_COMMAND) || !project.is_compose_group(UP_COMMAND) {
+            return Ok(());
+        }
+        for job in project.compose.services_in_order() {
+            let is_enabled = job.is_enabled || job.profiles.iter().any(|own| Some(own.as_str()) == profile);
+            let Some(triggers) = job.triggers.as_ref().filter(|_| is_enabled) else {
+                continue;
+            };
+            let name = process_name(&job.name);
+            let listed = self.processes.iter().find(|process| process.name == name);
+            if listed.is_some_and(|listed| listed.release.schedule.is_some() || triggers.cron.is_none()) {
+                continue;
+            }
+            // `declarations` reports a job that cannot run.
+            if let Some(mut process) = self.job_sources().into_iter().find(|source| source.name == name) {
+                process.release.after = Vec::new();
+                self.add_service_job(process, &ServiceJobEntry::default())?;
+                let process = self.convert(self.processes.len() - 1, ReleaseProcessKind::Command);
+                process.release.schedule.clone_from(&triggers.cron);
+            }
+        }
+        Ok(())
+    }
+
     /// Returns the Compose services that cannot run. `declarations` reports them with the reason.
     fn skipped_services(&self) -> Vec<String> {
         let services = self.project.compose.services.values();
-        let skipped = services.filter(|service| service.is_active && service.skip_reason().is_some());
+        let skipped = services.filter(|service| service.is_enabled && service.skip_reason().is_some());
         skipped.map(|service| process_name(&service.name)).collect()
     }
 
@@ -656,6 +691,7 @@ impl<'a> ReleasePlanner<'a, '_> {
                 process.release.instances = process.release.instances.min(1);
             }
         }
+        jobs::follow_owners(&mut self.processes, config);
         self.processes.retain(|process| process.release.instances > 0);
         if self.processes.is_empty() {
             let error = file.error(&["instances"], "the release has no services");

@@ -58,6 +58,8 @@ pub fn validate_services(group: &ServiceGroupConfig) -> Vec<ServiceConfigError> 
             ("stop-signal", info.stop.stop_signal.is_some()),
             ("stop-timeout", info.stop.stop_timeout.is_some()),
             ("watch", !info.watch.is_empty()),
+            ("post-start", !info.post_start.is_empty()),
+            ("pre-stop", !info.pre_stop.is_empty()),
             ("restart-with", !info.dependencies.restart_with.is_empty()),
         ] {
             if is_set && !group.keeps_running() {

@@ -3,11 +3,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 
 use common::config::keys::keys;
 use sys::path::ConfinedRootDir;
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
 use vagga_compose::WarningKind;
+use vagga_compose::model::IgnoredHooks;
 use vagga_compose::variables::{ComposeHostInputs, InterpolationContext};
 
 use super::shell_variables::{VariableDecision, WithheldVariables, shell_value};
@@ -48,6 +50,8 @@ pub struct ProjectVariableSource {
     pub work_dir: PathBuf,
     /// Without this function, the project gets only the shell variables that the settings allow.
     pub decide: Option<VariableDecision>,
+    /// Returns whether a saved answer for the project in a directory accepts an entry of `ignore-unsupported`.
+    pub has_accepted: Option<fn(&Path, &str) -> bool>,
     /// The value of `-p`.
     pub project_name: Option<String>,
     /// The values of `--profile`.
@@ -87,6 +91,16 @@ impl ProjectVariableSource {
             .into_iter()
             .filter(|_| finds_files);
         dirs.map(|dir| dir.display().to_string()).collect()
+    }
+
+    /// Returns the hooks that the user has turned off for development.
+    pub(super) fn ignored_hooks(&self, root: &Path, settings: &VaggaSettings) -> IgnoredHooks {
+        let root = root.to_owned();
+        let settings = settings.clone();
+        let has_accepted = self.has_accepted;
+        IgnoredHooks(Rc::new(move |entry, _| {
+            settings.ignores_unsupported(entry) || has_accepted.is_some_and(|ask| ask(&root, entry))
+        }))
     }
 
     pub fn host_inputs(&self, settings: &VaggaSettings) -> ComposeHostInputs {
@@ -187,7 +201,7 @@ impl VaggaProject {
             self.compose
                 .services
                 .get(name)
-                .is_some_and(|service| service.is_active)
+                .is_some_and(|service| service.is_enabled)
         };
         let active = self.compose_notes.iter().filter(|(name, _)| is_active(name));
         let notes = self

@@ -262,6 +262,7 @@ impl LoadedProjectConfig {
                     dotenv_files: variables.dotenv_files(Some(&source)),
                     dotenv_dirs: variables.dotenv_dirs(Some(&source)),
                     project_dir: variables.relative_project_dir(root)?,
+                    ignored_hooks: (!variables.is_deployment).then(|| variables.ignored_hooks(root, settings)),
                     is_in_memory: true,
                     ..variables.host_inputs(settings)
                 };

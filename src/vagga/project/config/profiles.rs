@@ -15,7 +15,7 @@ impl VaggaProject {
         };
         let profile = command.strip_prefix(PROFILE_ALIAS_PREFIX);
         service.is_active
-            || service.profiles.iter().any(|own| Some(own.as_str()) == profile)
+            || service.triggers.is_none() && service.profiles.iter().any(|own| Some(own.as_str()) == profile)
             || !self
                 .config
                 .command(command)

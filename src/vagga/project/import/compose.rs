@@ -25,6 +25,9 @@ pub fn translate(compose: ComposeProject) -> Result<GeneratedVaggaConfig, String
         let name = &service.name;
         let notes = definitions.notes[name].iter().map(ConfigImportWarning::to_line);
         match definitions.services.get(name) {
+            Some(_) if service.triggers.is_some() => {
+                comments.push(format!("The job {name} was not imported; add it as a !Command."))
+            }
             Some(spec) => {
                 let mut entry = service_entry(name, spec.clone())?;
                 entry.comments = notes.filter(|line| seen.insert(line.clone())).collect();

@@ -116,6 +116,8 @@ fn shell_process_spec(
         socket: None,
         isolate_network: globals.isolate_network,
         probe: None,
+        post_start: Vec::new(),
+        pre_stop: Vec::new(),
         pid1: Pid1Mode::wait,
         grace: DEFAULT_GRACE_PERIOD,
         service: Default::default(),

@@ -78,6 +78,8 @@ impl InvocationWideSettings<'_> {
             socket: listen.transpose()?,
             isolate_network: self.globals.isolate_network || info.common.isolate_network,
             probe: None,
+            post_start: Vec::new(),
+            pre_stop: Vec::new(),
             pid1: Pid1Mode::wait,
             grace: DEFAULT_GRACE_PERIOD,
             service: Default::default(),

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use common::container::dev::METRICS_VARIABLE;
 use common::container::{BindMountSource, MountPlan, RootfsBaseFilesystem};
-use common::service::{PersistentVolumeOptions, Pid1Mode, RootfsWriteMode, ServiceSpec};
+use common::service::{PersistentVolumeOptions, Pid1Mode, RootfsWriteMode, ServiceHook, ServiceSpec};
 use sys::fs::FileLock;
 use sys::path::ConfinedRootDir;
 use vagga_base::anonymous_volume::AnonymousVolumeOwner;
@@ -107,6 +107,8 @@ pub struct VaggaProcessSpec {
     pub isolate_network: bool,
     /// The readiness check of the command.
     pub probe: Option<ServiceProbes>,
+    pub post_start: Vec<ServiceHook>,
+    pub pre_stop: Vec<ServiceHook>,
     /// Behavior of the container's init process.
     pub pid1: Pid1Mode,
     /// Time that the container's remaining processes get to exit after the command has exited, before they
@@ -166,6 +168,8 @@ impl InvocationWideSettings<'_> {
             checks,
             privileges,
             network,
+            post_start,
+            pre_stop,
             common,
             // The methods below read these fields.
             container: _,
@@ -179,6 +183,7 @@ impl InvocationWideSettings<'_> {
             // The supervisor of a group applies these fields.
             dependencies: _,
             job: _,
+            pre_start_of: _,
             restart: _,
             max_restarts: _,
             stop: _,
@@ -191,6 +196,11 @@ impl InvocationWideSettings<'_> {
             // The Compose reader reports each of these settings as a difference.
             production: _,
         } = info;
+        if *pid1mode == Pid1Mode::exec && !(post_start.is_empty() && pre_stop.is_empty()) {
+            let failure =
+                VaggaError::new("cannot run hooks beside a program that is PID 1, such as s6-overlay");
+            return Err(failure.with_hint("move the hooks into the image's start and stop scripts"));
+        }
         sysctls::check(privileges, network.is_some())?;
         let mut ids = command_ids(info, &maps)?;
         let can_map_user = maps_user && ids.uid != 0 && ids.external.is_none();
@@ -279,6 +289,8 @@ impl InvocationWideSettings<'_> {
                 .transpose()?,
             isolate_network: self.globals.isolate_network || common.isolate_network,
             probe: ServiceProbes::new(checks, &container.default_shell)?,
+            post_start: post_start.clone(),
+            pre_stop: pre_stop.clone(),
             pid1: *pid1mode,
             grace: DEFAULT_GRACE_PERIOD,
             service: Default::default(),

@@ -22,7 +22,7 @@ pub fn send(process: &VaggaProcessSpec, channel: &InitProcessChannel, command: O
 }
 
 /// Returns whether the child called exec before it exited, or `None` if the container has no `/proc`.
-fn wait_for_exec(pid: i32) -> Option<bool> {
+pub fn wait_for_exec(pid: i32) -> Option<bool> {
     let mut proc = ProcfsReader::open(Path::new("/proc")).ok()?;
     let mut stat = || {
         ProcPidStatFields::parse(proc.read(pid.unsigned_abs(), "stat").ok()?)

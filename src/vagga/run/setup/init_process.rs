@@ -32,6 +32,7 @@ use vagga_base::sandbox::{ContainerSetupStage, hint_for};
 use vagga_project::container::program::ProgramInvocation;
 use vagga_project::container::repository::GitRepositoryMounts;
 
+use super::hooks::ServiceHooks;
 use super::{console, exec_report, oversized_variables, private_files};
 use crate::planning::spec::VaggaProcessSpec;
 use crate::planning::sysctls;
@@ -465,10 +466,11 @@ impl RunningContainerInit<'_> {
         let mut state = ContainerInitStateMachine::new(process.pid1 == Pid1Mode::wait_all_children)
             .with_stop_signal(process.service.stop_signal);
         let (mut deadline, mut orphans) = (None, process::OrphanSignaller::new(libc::SIGTERM));
-        exec_report::send(process, &self.channel, Some(self.command));
+        let mut hooks = ServiceHooks::start(process, &self.channel, self.command);
         loop {
             let mut events = Vec::new();
-            let ready = poll::wait(&[signals.fd(), self.channel.fd()], deadline).map_err(|e| {
+            let wake_at = hooks.runner.as_ref().map(|runner| runner.deadline()).or(deadline);
+            let ready = poll::wait(&[signals.fd(), self.channel.fd()], wake_at).map_err(|e| {
                 setup_failure(format!(
                     "cannot wait for the command, so the container is stopping: {e}; check free memory, \
                      then run the command again"
@@ -492,8 +494,9 @@ impl RunningContainerInit<'_> {
             let child_changed = received.contains(&libc::SIGCHLD);
             events.extend(received.into_iter().map(InitProcessEvent::Signal));
             if child_changed {
-                self.reap(&mut events);
+                self.reap(&mut events, &mut hooks);
             }
+            hooks.poll(&mut events);
             if deadline.is_some_and(|at| at <= Instant::now()) {
                 events.push(InitProcessEvent::Deadline);
             }
@@ -515,7 +518,7 @@ impl RunningContainerInit<'_> {
     }
 
     /// Reaps all exited processes, including orphans, which are reparented to PID 1.
-    fn reap(&self, events: &mut Vec<InitProcessEvent>) {
+    fn reap(&self, events: &mut Vec<InitProcessEvent>, hooks: &mut ServiceHooks) {
         let options = ChildWaitOptions {
             nohang: true,
             stopped: true,
@@ -536,7 +539,11 @@ impl RunningContainerInit<'_> {
                 {
                     events.push(InitProcessEvent::KillRequested);
                 }
-                Ok(Some(_)) => {}
+                Ok(Some((_, ChildWaitStatus::Stopped(_)))) => {}
+                Ok(Some((pid, status))) => hooks
+                    .runner
+                    .iter_mut()
+                    .for_each(|runner| runner.on_child_exit(pid, status)),
                 Ok(None) => return,
                 Err(_) => {
                     events.push(InitProcessEvent::NoProcessesLeft);

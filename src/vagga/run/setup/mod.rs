@@ -5,6 +5,7 @@ mod console;
 mod exec_report;
 pub mod group_network;
 pub mod home_cache;
+mod hooks;
 pub mod init_process;
 pub mod isolated_network;
 mod oversized_variables;

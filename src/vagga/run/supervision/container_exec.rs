@@ -16,6 +16,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use common::container::program::failure_exit_code;
+use common::service::ServiceHook;
 use nix::fcntl::OFlag;
 use sys::namespace::{self, is_current, owner, setns};
 use sys::path::ConfinedRootDir;
@@ -124,6 +125,22 @@ fn supervise(
     launcher.supervise(&mut group, &mut ServiceProcessTable::new(1, &mut starter))
 }
 
+/// Starts `hook` as a child of this process, which is the init process of the container that runs `command_pid`.
+pub fn spawn_hook(command_pid: i32, hook: &ServiceHook) -> io::Result<i32> {
+    let target = ProcessNamespacesToJoin::open(command_pid.unsigned_abs())?;
+    if let ForkParentOrChild::Parent(child) = privileges::fork()? {
+        return Ok(child.pid);
+    }
+    let program = ProgramInvocation::new(&CommandScriptOrArgv::Command(hook.command.clone()), &[], &[]);
+    let environ = target
+        .enter()
+        .with_action("join the service's namespaces")
+        .and_then(|()| prepare_exec(&target, &hook.overrides(), None));
+    let failure = environ.map_or_else(|failure| failure, |environ| program.exec(&environ));
+    common::report!("vagga: {}", failure.report());
+    process::exit_now(failure.exit.into())
+}
+
 fn is_executable(program: &ProgramInvocation, environ: &EnvironmentVariableMap) -> bool {
     let paths = program.candidate_paths(environ).unwrap_or_default();
     let mut files = paths.iter().filter_map(|path| path.metadata().ok());
@@ -178,6 +195,16 @@ fn find_command_pid(proc: &mut ProcfsReader, init_pid: u32) -> io::Result<Option
 }
 
 impl ProcessNamespacesToJoin {
+    fn enter(&self) -> io::Result<()> {
+        // From here on, processes in the container can see this process, so block their access to it through
+        // `/proc` and ptrace.
+        descriptors::set_non_dumpable()?;
+        for (namespace, kind) in &self.namespaces {
+            setns(namespace.as_fd(), *kind)?;
+        }
+        Ok(())
+    }
+
     fn open(pid: u32) -> io::Result<ProcessNamespacesToJoin> {
         let mut by_depth = Vec::new();
         for (name, kind) in NAMESPACE_KINDS {
@@ -234,12 +261,7 @@ fn parse_environ(text: &[u8]) -> Vec<(OsString, OsString)> {
 
 /// Enters the namespaces of `target`, calls `exec` in a new sibling process, and returns that sibling's PID.
 fn spawn(target: &ProcessNamespacesToJoin, exec: &dyn Fn() -> VaggaError) -> io::Result<i32> {
-    // From here on, processes in the container can see this process, so block their access to it through
-    // `/proc` and ptrace.
-    descriptors::set_non_dumpable()?;
-    for (namespace, kind) in &target.namespaces {
-        setns(namespace.as_fd(), *kind)?;
-    }
+    target.enter()?;
     let options = process::ForkOptions {
         blocked_signals: &HANDLED_SIGNALS,
         clone_parent: true,

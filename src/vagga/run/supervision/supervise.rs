@@ -245,14 +245,17 @@ fn supervision_rules(
     children: &[(&str, &ServiceCommandConfig)],
 ) -> ServiceSupervisionRules {
     let index = |name: &String| children.iter().position(|(n, _)| n == name);
+    // The hooks have a grace period of their own.
+    let grace_periods = if info.pre_stop.is_empty() { 1 } else { 2 };
     ServiceSupervisionRules {
         after: info.dependencies.after.iter().filter_map(index).collect(),
         after_start: info.dependencies.after_start.iter().filter_map(index).collect(),
         reports_exec: group.keeps_running(),
-        stop_timeout: Some(group.stop_timeout(info)),
+        stop_timeout: Some(group.stop_timeout(info) * grace_periods),
         readiness_timeout: info.checks.ready.as_ref().map(|r| r.timeout),
         port: info.checks.ready.as_ref().and_then(|r| r.endpoint()),
         job: info.job,
+        pre_start_of: info.pre_start_of.as_ref().and_then(index),
         restart: info.restart_rules(),
     }
 }

@@ -3,7 +3,7 @@
 mod check_reports;
 pub mod liveness;
 mod page_check;
-mod probe;
+pub(super) mod probe;
 mod readiness;
 mod response_check;
 pub mod sd_notify;

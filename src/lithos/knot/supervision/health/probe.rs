@@ -17,7 +17,7 @@ pub type ServiceProbeRunner = ProbeRunner<Box<CheckCommand>>;
 
 /// Continues or starts a run. The reason for a failed request or command names the probe, and quotes its output.
 pub fn poll(runner: &mut ServiceProbeRunner, now: Instant) -> Option<ProbeResult> {
-    let mut result = runner.poll(now, &|command, output| spawn(command, output))?;
+    let mut result = runner.poll(now, &|command, output| spawn(command, [Some(output); 2]))?;
     if let (Err(failure), Probe::Http(..) | Probe::Command(_)) = (&mut result, &runner.probe) {
         failure.reason = format!("{}: {}", runner.probe, failure.reason);
         let start = failure
@@ -30,10 +30,10 @@ pub fn poll(runner: &mut ServiceProbeRunner, now: Instant) -> Option<ProbeResult
     Some(result)
 }
 
-fn spawn(command: &CheckCommand, output: BorrowedFd<'_>) -> io::Result<SpawnedCommand> {
+pub fn spawn(command: &CheckCommand, output: [Option<BorrowedFd<'_>>; 2]) -> io::Result<SpawnedCommand> {
     let (empty_input, _) = process::pipe()?;
     let descriptors = ServiceFileDescriptors {
-        output: [Some(output); 2],
+        output,
         sockets: &[(empty_input, 0)],
         terminal: ServiceTerminalMode::None,
     };

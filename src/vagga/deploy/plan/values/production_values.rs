@@ -5,12 +5,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
+use std::rc::Rc;
 
 use common::application::process::process_name;
 use vagga_base::failure::VaggaError;
 use vagga_base::fetch::digest::hash_strings;
 use vagga_compose::ComposeProject;
 use vagga_compose::model::ComposeService;
+use vagga_compose::model::IgnoredHooks;
 use vagga_compose::model::usage::{VariableNeed, VariableUse};
 use vagga_compose::variables::{ComposeHostInputs, ReferenceForm, parse_env_file};
 use vagga_project::config::VaggaProject;
@@ -61,7 +63,12 @@ impl<'a> ProductionValues<'a> {
     ) -> Result<Self, VaggaError> {
         let files = DeployedProjectFiles::select(checkout, file)?;
         let paths = files.selection.files.iter().chain(&files.selection.trees);
-        let committed_host = checkout.compose_inputs(paths.cloned().collect());
+        let mut committed_host = checkout.compose_inputs(paths.cloned().collect());
+        let ignored = file.config.ignore.clone();
+        committed_host.ignored_hooks = Some(IgnoredHooks(Rc::new(move |entry, command| match command {
+            "" => ignored.iter().any(|other| other == entry),
+            _ => ignored.contains(&format!("{entry}={}", secret_reference::redact(command))),
+        })));
         let mut values = ProductionValues {
             project,
             file,
@@ -252,7 +259,13 @@ impl<'a> ProductionValues<'a> {
 
     /// Returns the names that `extra-variables` gives to `process`.
     pub fn extra_names(&self, process: &PlannedReleaseProcess) -> &[String] {
-        let names = self.file.config.extra_variables.get(&process.original_name);
+        let names = self.file.config.extra_variables.get(
+            process
+                .info
+                .pre_start_of
+                .as_ref()
+                .unwrap_or(&process.original_name),
+        );
         names.map_or(&[], Vec::as_slice)
     }
 

@@ -23,6 +23,8 @@ pub struct ServiceSupervisionRules {
     /// Whether the service is a job that runs once to completion. Services that depend on it start after it
     /// exits with code 0, and its exit does not stop the service group.
     pub job: bool,
+    /// The service that this job prepares.
+    pub pre_start_of: Option<usize>,
     pub restart: RestartRules,
 }
 

@@ -3,7 +3,7 @@
 
 use std::time::Instant;
 
-use lifecycle::{Phase, Readiness, StopReason};
+use lifecycle::{FinalState, Phase, Readiness, StopReason};
 
 use super::member::ServiceSupervisionRules;
 use super::services::interactive_note;
@@ -72,7 +72,9 @@ impl ServiceGroupStateMachine {
         self.now = self.clock.read(now);
         let skipped =
             Vec::from_iter((0..self.members.len()).filter(|other| no_deps && !services.contains(other)));
-        for &child in services {
+        let mut due = services.to_vec();
+        due.retain(|child| !self.is_current_step(*child, is_outdated));
+        for child in due {
             let Some(member) = self.members.get_mut(child) else {
                 continue;
             };
@@ -84,6 +86,17 @@ impl ServiceGroupStateMachine {
             }
         }
         self.step(ServiceGroupEvent::Begin, now, false)
+    }
+
+    /// Returns whether `child` is a `pre_start` step that has succeeded for the current container of its service.
+    fn is_current_step(&self, child: usize, is_outdated: &dyn Fn(usize) -> bool) -> bool {
+        let is_kept =
+            |index| !is_outdated(index) && self.members.get(index).is_some_and(|m| !m.is_unselected);
+        self.members.get(child).is_some_and(|step| {
+            step.life.phase() == Phase::Exited(FinalState::Finished)
+                && step.rules.pre_start_of.is_some_and(is_kept)
+                && is_kept(child)
+        })
     }
 
     /// Returns whether a service has started or, with `until_ready`, is ready, healthy or finished.

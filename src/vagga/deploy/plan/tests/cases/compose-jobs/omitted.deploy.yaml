@@ -1,0 +1,2 @@
+instances: {web: 0, report: 0}
+ignore: [no-route:db=5432]

@@ -1,0 +1,1 @@
+compose: {files: [compose.yaml, rare.yaml]}
