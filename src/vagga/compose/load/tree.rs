@@ -298,7 +298,8 @@ impl ComposeYamlNode {
         overlay.expand_short_form(key);
         match (&mut self.value, overlay.value) {
             (base, value) if overlay.tag.as_deref() == Some("override") => *base = value,
-            (ComposeYamlValue::Map(_), ComposeYamlValue::Null) => return,
+            // The author of an empty `ports` expects closed ports, so the check of the merged files refuses it.
+            (_, ComposeYamlValue::Null) if !REPLACED_KEYS.contains(&key) && key != "ports" => return,
             (ComposeYamlValue::Map(base), ComposeYamlValue::Map(entries)) => {
                 return merge_entries(key, base, entries);
             }

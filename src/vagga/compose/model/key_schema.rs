@@ -8,6 +8,8 @@ pub(super) enum Shape {
     Scalar,
     Boolean,
     Choice(&'static [&'static str]),
+    /// A scalar with its description, and a function that accepts its valid texts.
+    Format(&'static str, fn(&str) -> bool),
     List(&'static Shape),
     /// A mapping whose keys the user chooses.
     Names(&'static Shape),
@@ -21,7 +23,10 @@ impl Shape {
     pub fn select(self, node: &ComposeYamlNode) -> Option<Shape> {
         match (self, &node.value) {
             (Shape::Either(first, second), _) => first.select(node).or_else(|| second.select(node)),
-            (Shape::Scalar | Shape::Boolean | Shape::Choice(_), ComposeYamlValue::Text(_))
+            (
+                Shape::Scalar | Shape::Boolean | Shape::Choice(_) | Shape::Format(..),
+                ComposeYamlValue::Text(_),
+            )
             | (Shape::List(_), ComposeYamlValue::List(_))
             | (Shape::Names(_) | Shape::Keys(_), ComposeYamlValue::Map(_)) => Some(self),
             _ => None,
@@ -32,6 +37,7 @@ impl Shape {
         match self {
             Shape::Scalar | Shape::Choice(_) => "a string".into(),
             Shape::Boolean => "true or false".into(),
+            Shape::Format(description, _) => description.into(),
             Shape::List(_) => "a list".into(),
             Shape::Names(_) | Shape::Keys(_) => "a mapping".into(),
             Shape::Either(first, second) => format!("{} or {}", first.describe(), second.describe()),

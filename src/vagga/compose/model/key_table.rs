@@ -4,10 +4,27 @@
 //! manual's table is generated from it: `UPDATE_DOCS=1 cargo test -p vagga-compose key_table`.
 
 use super::key_schema::Effect::{Differs, Honoured, ReaderStops, Stops, Unobservable};
-use super::key_schema::Shape::{Boolean, Choice, Either, Keys, List, Names, Scalar};
+use super::key_schema::Shape::{Boolean, Choice, Either, Format, Keys, List, Names, Scalar};
 use super::key_schema::{KeyRow, Shape, honoured, options, row, stops, unobservable};
+use super::limits::parse_size;
+use super::service::is_repeated_pull;
 
+/// The only keys whose value can be null.
+pub(super) const NULLABLE_KEYS: [&str; 6] = ["command", "deploy", "develop", "entrypoint", "pid", "umask"];
+/// The lists that cannot have an item twice. Compose removes the duplicates of the other lists.
+pub(super) const SET_KEYS: &str =
+    "depends_on device_cgroup_rules external_links extra_hosts group_add networks security_opt volumes_from";
+
+const NUMBER: Shape = Format("a number", |text| {
+    text.replace('_', "").trim().parse::<f64>().is_ok()
+});
+const SIZE: Shape = Format("a size such as 512m", |text| {
+    parse_size(&text.replace('_', "")).is_some()
+});
 const STRINGS: Shape = List(&Scalar);
+const PULL_POLICY: Shape = Format("a policy such as always, missing or never", |text| {
+    is_repeated_pull(text) || ["build", "if_not_present", "missing", "never"].contains(&text)
+});
 const STRING_OR_LIST: Shape = Either(&Scalar, &STRINGS);
 /// `[NAME=VALUE]` or `{NAME: VALUE}`.
 const PAIRS: Shape = Either(&STRINGS, &Names(&Scalar));
@@ -54,7 +71,7 @@ pub(super) const SERVICE: Shape = Keys(&[CONTAINER, WORKLOAD, &[
     honoured("links profiles", STRINGS),
     honoured("extends", EXTENDS),
     honoured("deploy", DEPLOY),
-    row("scale", Scalar, Differs, Honoured, ONE_INSTANCE).unless(&["0", "1"]),
+    row("scale", NUMBER, Differs, Honoured, ONE_INSTANCE).unless(&["0", "1"]),
     row("attach", Boolean, Differs, Unobservable, "`up` shows the service's output").unless(&["true"]),
     row("develop", DEVELOP, ReaderStops, Differs, "a watch rule can have neither wildcards in `path` nor options of `exec`"),
     stops("external_links", STRINGS, "the service does not reach the containers of other projects"),
@@ -95,14 +112,15 @@ const SCHEDULE: Shape = Keys(&[&[
 #[rustfmt::skip]
 const CONTAINER: &[KeyRow] = &[
     // The process
-    honoured("hostname image shm_size stop_grace_period stop_signal umask user working_dir", Scalar),
+    honoured("hostname image stop_grace_period stop_signal umask user working_dir", Scalar),
+    honoured("shm_size", SIZE),
     honoured("command entrypoint", STRING_OR_LIST),
     honoured("environment sysctls", PAIRS),
     honoured("env_file", Either(&Scalar, &List(&Either(&Scalar, &ENV_FILE)))),
     honoured("ulimits", ULIMITS),
     honoured("init", Boolean),
     row("platform", Scalar, Stops, Honoured, "a build makes the image for this host"),
-    stops("pull_policy", Scalar, "a missing image is pulled from its registry, and only `vagga pull` or a deployment replaces it")
+    stops("pull_policy", PULL_POLICY, "a missing image is pulled from its registry, and only `vagga pull` or a deployment replaces it")
         .unless(&["build", "if_not_present", "missing"]).harmful(),
     unobservable("pull_refresh_after", Scalar),
     stops("models", Either(&STRINGS, &Names(&Keys(&[&[options("endpoint_var model_var", Scalar)]]))), NO_EFFECT),
@@ -115,12 +133,13 @@ const CONTAINER: &[KeyRow] = &[
         "the output is stored on the host, even with the driver `none`, and is sent nowhere else").harmful(),
 
     // Resources
-    row("cpus mem_limit pids_limit", Scalar, Differs, Honoured, NO_LIMIT),
+    row("cpus pids_limit", NUMBER, Differs, Honoured, NO_LIMIT),
+    row("mem_limit", SIZE, Differs, Honoured, NO_LIMIT),
     row("cgroup_parent cpuset", Scalar, Differs, Stops, NO_LIMIT),
-    row("cpu_quota", Scalar, Differs, Stops, NO_LIMIT).unless(&["0", "-1"]),
+    row("cpu_quota", NUMBER, Differs, Stops, NO_LIMIT).unless(&["0", "-1"]),
     row("storage_opt", Names(&Scalar), Differs, Stops, NO_LIMIT),
-    unobservable("cpu_count cpu_percent cpu_period cpu_rt_period cpu_rt_runtime cpu_shares", Scalar),
-    unobservable("mem_reservation mem_swappiness memswap_limit oom_score_adj", Scalar),
+    unobservable("cpu_count cpu_percent cpu_period cpu_rt_period cpu_rt_runtime cpu_shares oom_score_adj", NUMBER),
+    unobservable("mem_reservation mem_swappiness memswap_limit", SIZE),
     unobservable("oom_kill_disable", Boolean),
     unobservable("blkio_config", Keys(&[&[
         options("weight", Scalar),
@@ -138,7 +157,7 @@ const CONTAINER: &[KeyRow] = &[
     stops("credential_spec", Keys(&[&[options("config file registry", Scalar)]]), NO_EFFECT),
     stops("devices", List(&Either(&Scalar, &Keys(&[&[options("permissions source target", Scalar)]]))), NO_DEVICE),
     stops("device_cgroup_rules", STRINGS, NO_DEVICE),
-    stops("gpus", Either(&Scalar, &DEVICE_REQUESTS), NO_DEVICE),
+    stops("gpus", Either(&Choice(&["all"]), &DEVICE_REQUESTS), NO_DEVICE),
 
     // Network
     honoured("networks", Either(&STRINGS, &Names(&NETWORK_ATTACHMENT))),
@@ -207,11 +226,11 @@ const BUILD: Shape = Keys(&[&[
 /// Without a swarm, Compose too ignores most of these keys.
 #[rustfmt::skip]
 const DEPLOY: Shape = Keys(&[&[
-    row("replicas", Scalar, Differs, Honoured, ONE_INSTANCE).unless(&["0", "1"]),
+    row("replicas", NUMBER, Differs, Honoured, ONE_INSTANCE).unless(&["0", "1"]),
     row("labels", PAIRS, Differs, ReaderStops, NO_PROXY),
     honoured("restart_policy", Keys(&[&[honoured("condition max_attempts", Scalar), unobservable("delay window", Scalar)]])),
     honoured("resources", Keys(&[&[
-        row("limits", Keys(&[&[honoured("cpus memory pids", Scalar)]]), Differs, Honoured, NO_LIMIT),
+        row("limits", Keys(&[&[honoured("cpus pids", NUMBER), honoured("memory", SIZE)]]), Differs, Honoured, NO_LIMIT),
         honoured("reservations", Keys(&[&[
             stops("devices", DEVICE_REQUESTS, NO_DEVICE),
             unobservable("cpus memory", Scalar),
@@ -276,7 +295,7 @@ const MOUNT: Shape = Keys(&[&[
             .unless(&[]).harmful(),
         unobservable("labels", PAIRS),
     ]])),
-    honoured("tmpfs", Keys(&[&[honoured("size", Scalar), stops("mode", Scalar, DECIMAL_MODE)]])),
+    honoured("tmpfs", Keys(&[&[honoured("size", SIZE), stops("mode", Scalar, DECIMAL_MODE)]])),
     row("image", Keys(&[&[options("subpath", Scalar)]]), ReaderStops, ReaderStops, "only the types `bind`, `volume` and `tmpfs` are available"),
 ]]);
 

@@ -310,6 +310,18 @@ fn a_value_of_the_wrong_kind_is_refused_with_its_line() {
         ("user: a\n    ports: '80:80'", "`ports` must be a list"),
         ("user: a\n    hostname: {a: b}", "`hostname` must be a string"),
         ("user: a\n    ports:", "`ports` must be a list"),
+        ("user: a\n    restart:", "`restart` must be a string"),
+        ("user: a\n    logging:", "`logging` must be a mapping"),
+        ("user: a\n    shm_size: word", "`shm_size` must be a size"),
+        ("user: a\n    cpus: word", "`cpus` must be a number"),
+        (
+            "user: a\n    pull_policy: allways",
+            "`pull_policy` must be a policy",
+        ),
+        (
+            "user: a\n    security_opt: [a, a]",
+            "`security_opt` has this item twice",
+        ),
         ("user: a\n    tty: maybe", "`tty` must be true or false"),
         ("user: a\n    restart: sometimes", "unknown restart policy"),
         (
@@ -335,4 +347,16 @@ fn an_override_in_another_form_keeps_the_earlier_values() {
     let spec = &project.services["web"].spec;
     assert_eq!(spec.network.as_ref().unwrap().dns.len(), 2);
     assert_eq!(Vec::from_iter(spec.privileges.sysctls.keys()), ["net.a", "net.b"]);
+}
+
+#[test]
+fn an_empty_key_in_an_override_changes_only_a_command() {
+    let base = "services: {web: {image: a, dns: [192.0.2.1], working_dir: /a, ports: [80], command: a}}";
+    let project = load(&[base, "services: {web: {dns: , working_dir: , command: }}"]).unwrap();
+    let web = &project.services["web"];
+    assert_eq!(web.spec.network.as_ref().unwrap().dns.len(), 1);
+    assert_eq!(web.spec.work_dir, Some("/a".into()));
+    assert_eq!(web.definition.get_text("command"), None);
+    let error = load(&[base, "services: {web: {ports: }}"]).unwrap_err();
+    assert!(error.contains("`ports` must be a list"), "{error}");
 }

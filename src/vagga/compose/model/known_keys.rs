@@ -1,12 +1,13 @@
 //! Refuses the files that Docker Compose refuses. An unknown key is usually misspelled or misplaced, and a value of the
 //! wrong kind usually lacks its quotes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use common::config::suggest;
 
 use super::key_schema::{Shape, keys_of};
+use super::key_table::{NULLABLE_KEYS, SET_KEYS};
 use super::mounts::MountKind;
 use super::{ComposeService, key_table, spec};
 use crate::load::tree::{ComposeYamlNode, ComposeYamlValue};
@@ -39,9 +40,9 @@ fn check_value(shape: Shape, key: &str, node: &ComposeYamlNode, lines: &mut Vec<
     let mut references = node.references.as_deref().into_iter().flatten();
     let is_known = !text.is_empty() && references.all(|reference| reference.missing.is_empty());
     match shape.select(node) {
-        // Many keys can be empty, but a list cannot, unless `!reset` empties it.
+        // `!reset` empties any key.
         None if node.value == ComposeYamlValue::Null
-            && (node.tag.is_some() || !matches!(shape, Shape::List(_))) => {}
+            && (node.tag.is_some() || NULLABLE_KEYS.contains(&key)) => {}
         None => lines.push(format!("{location}: `{key}` must be {}", shape.describe())),
         Some(Shape::Boolean) if is_known && node.boolean().is_none() => {
             lines.push(format!("{location}: `{key}` must be true or false"));
@@ -52,8 +53,22 @@ fn check_value(shape: Shape, key: &str, node: &ComposeYamlNode, lines: &mut Vec<
                 "{location}: unknown {key} {text:?}; use one of {choices}"
             ));
         }
+        // A variable can stand for an encrypted value, which the planner reports.
+        Some(Shape::Format(description, is_valid))
+            if is_known && node.references.is_none() && !is_valid(text) =>
+        {
+            lines.push(format!("{location}: `{key}` must be {description}"));
+        }
         Some(Shape::List(shape)) => {
+            let is_set = SET_KEYS.split(' ').any(|name| name == key);
+            let mut texts = BTreeSet::new();
             for item in node.list() {
+                if is_set && item.text().is_some_and(|text| !texts.insert(text)) {
+                    lines.push(format!(
+                        "{}: `{key}` has this item twice; remove one",
+                        item.location
+                    ));
+                }
                 match shape.select(item) {
                     Some(_) => check_value(*shape, key, item, lines),
                     None => lines.push(describe_unfit_item(*shape, key, item)),
@@ -65,7 +80,9 @@ fn check_value(shape: Shape, key: &str, node: &ComposeYamlNode, lines: &mut Vec<
                 // Merging turns a list into a mapping, in which an item that is not a string has no name.
                 if name.is_empty() && value.references.is_none() {
                     lines.push(describe_unfit_item(Shape::Scalar, key, value));
-                } else if !(name.starts_with("x-") && matches!(shape, Shape::Keys(_))) {
+                } else if value.value != ComposeYamlValue::Null
+                    && !(name.starts_with("x-") && matches!(shape, Shape::Keys(_)))
+                {
                     check_value(*shape, name, value, lines);
                 }
             }

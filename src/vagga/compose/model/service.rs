@@ -221,7 +221,7 @@ impl ComposeService {
     }
 }
 
-fn is_repeated_pull(policy: &str) -> bool {
+pub(super) fn is_repeated_pull(policy: &str) -> bool {
     ["always", "daily", "weekly", "refresh"].contains(&policy) || policy.starts_with("every_")
 }
 
