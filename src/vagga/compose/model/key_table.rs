@@ -129,7 +129,7 @@ const CONTAINER: &[KeyRow] = &[
     unobservable("annotations", PAIRS),
     row("labels", PAIRS, Differs, ReaderStops, NO_PROXY),
     row("label_file", STRING_OR_LIST, Differs, Stops, NO_PROXY).harmful(),
-    row("logging", Keys(&[&[options("driver", Scalar), options("options", Names(&Scalar))]]), Differs, Stops,
+    stops("logging", Keys(&[&[options("driver", Scalar), options("options", Names(&Scalar))]]),
         "the output is stored on the host, even with the driver `none`, and is sent nowhere else").harmful(),
 
     // Resources
@@ -314,7 +314,7 @@ const NETWORK_ATTACHMENT: Shape = Keys(&[&[
 pub(super) const NETWORK: Shape = Keys(&[&[
     honoured("internal", Boolean),
     row("external", EXTERNAL, ReaderStops, ReaderStops, "the network has only this project's services"),
-    row("name", Scalar, Differs, ReaderStops, "the network has only this project's services"),
+    row("name", Scalar, ReaderStops, ReaderStops, "the network has only this project's services"),
     stops("driver", Scalar, OWN_ADDRESS).unless(&["bridge", "overlay"]),
     stops("enable_ipv4", Boolean, OWN_ADDRESS).unless(&["true"]),
     stops("enable_ipv6", Boolean, OWN_ADDRESS),

@@ -192,7 +192,8 @@ fn no_key_has_two_rows() {
 fn a_setting_stops_only_where_its_value_makes_a_difference() {
     const DEFINITIONS: &str = "
 volumes: {shared: {external: true}, nfs: {driver_opts: {type: nfs}}, cloud: {driver: rclone}, plain: {driver: local}}
-networks: {fixed: {ipam: {config: [{subnet: 10.5.0.0/16}]}}, bridged: {driver: bridge, enable_ipv6: false}}
+networks: {fixed: {ipam: {config: [{subnet: 10.5.0.0/16}]}}, bridged: {driver: bridge, enable_ipv6: false},
+  named: {name: team}}
 configs: {script: {content: x}, file: {file: compose.yaml}}";
     for (keys, development, production) in [
         (
@@ -215,7 +216,7 @@ configs: {script: {content: x}, file: {file: compose.yaml}}";
         ("cpuset: '0', cpu_quota: 5000", "", "cpuset=0 cpu_quota=5000"),
         ("logging: {driver: local, options: {max-size: 1m}}", "", ""),
         ("logging: {options: {max-size: 1m}}", "", ""),
-        ("logging: {driver: none}", "", "logging=none!"),
+        ("logging: {driver: none}", "logging=none", "logging=none!"),
         ("tmpfs: ['/a:uid=1', '/b:ro']", "tmpfs", "tmpfs=/b:ro"),
         (
             "group_add: [staff], configs: [{source: script, mode: 0755, uid: '1'}]",
@@ -268,6 +269,16 @@ configs: {script: {content: x}, file: {file: compose.yaml}}";
             "deploy: {resources: {reservations: {devices: [{capabilities: [gpu]}]}}}",
             "devices",
             "devices",
+        ),
+        (
+            "networks: {named: {aliases: [db]}}, environment: [DB_HOST=db, SITE=http://web:80]",
+            "",
+            "",
+        ),
+        (
+            "networks: [named], environment: [API=http://billing:8000]",
+            "networks=named",
+            "",
         ),
         ("storage_opt: {size: 1G}", "", "storage_opt=size"),
         (

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 
 use common::application::process::are_separated;
 use common::service::ServiceNetworkConfig;
-use vagga_base::hostname::{HOST_GATEWAY, is_hostname};
+use vagga_base::hostname::{HOST_GATEWAY, container_host, is_hostname};
 
 use super::ComposeService;
 use super::mounts::is_external;
@@ -39,8 +39,11 @@ impl SpecReader<'_> {
             }
         }
         let document = self.source.document;
-        let external = service.external_networks.iter();
-        for name in external.filter(|key| definition(document, key).is_some_and(is_external)) {
+        // Most networks with a `name` belong to one project.
+        let is_shared = |key: &&String| {
+            definition(document, key).is_some_and(is_external) || self.uses_unknown_host(&hosts)
+        };
+        for name in Vec::from_iter(service.external_networks.iter().filter(is_shared)) {
             let location = service.key_location("networks").unwrap_or(&service.location);
             let text = format!(
                 "networks: {name} has only this project's services; to reach a service of another project, publish its \
@@ -73,6 +76,40 @@ impl SpecReader<'_> {
         Some(network)
     }
 
+    /// Returns whether a variable names a container that the project lacks. `hosts` has the service's extra hosts.
+    fn uses_unknown_host(&self, hosts: &BTreeMap<String, String>) -> bool {
+        let has_name = |host: &str, other: &ComposeService| {
+            other.name == host
+                || other.definition.get_text("hostname") == Some(host)
+                || self.aliases(other).any(|alias| alias == host)
+        };
+        let variables = self.service.environment.variables.iter();
+        let mut servers = variables.filter_map(|variable| {
+            container_host(&variable.name, variable.value.as_ref()?, |prefix| {
+                !prefix.is_empty()
+            })
+        });
+        servers.any(|host| {
+            host != "localhost"
+                && !hosts.contains_key(host)
+                && !self.services.iter().any(|other| has_name(host, other))
+        })
+    }
+
+    /// Returns the names that links, networks and `container_name` give to `service`.
+    fn aliases<'s>(&'s self, service: &'s ComposeService) -> impl Iterator<Item = &'s str> {
+        let links = self
+            .services
+            .iter()
+            .flat_map(|other| other.definition.get_list("links"));
+        let link_aliases =
+            links.filter_map(|link| link.text()?.strip_prefix(&service.name)?.strip_prefix(':'));
+        let networks = service.definition.get_entries("networks").iter();
+        let own_aliases = networks.flat_map(|(_, network)| network.get_list("aliases"));
+        let own_aliases = own_aliases.chain(service.definition.get("container_name"));
+        link_aliases.chain(own_aliases.filter_map(ComposeYamlNode::text))
+    }
+
     /// Returns the addresses of the service's extra hosts, and its own address `ip` under each of its aliases.
     fn host_names(&mut self, ip: &str) -> BTreeMap<String, String> {
         let name = &self.service.name;
@@ -80,15 +117,7 @@ impl SpecReader<'_> {
         let mut hosts = BTreeMap::from_iter(extra_hosts.filter_map(|host| self.differences.input(host)));
         // Every service has this name already.
         hosts.retain(|name, address| name != "host.docker.internal" || address != HOST_GATEWAY);
-        let links = self
-            .services
-            .iter()
-            .flat_map(|other| other.definition.get_list("links"));
-        let link_aliases = links.filter_map(|link| link.text()?.strip_prefix(name)?.strip_prefix(':'));
-        let networks = self.item.get_entries("networks").iter();
-        let own_aliases = networks.flat_map(|(_, network)| network.get_list("aliases"));
-        let own_aliases = own_aliases.chain(self.item.get("container_name"));
-        for alias in link_aliases.chain(own_aliases.filter_map(ComposeYamlNode::text)) {
+        for alias in self.aliases(self.service) {
             if alias != name && is_hostname(alias) {
                 hosts.insert(alias.into(), ip.into());
             }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use common::application::process::are_separated;
-use vagga_base::hostname::HOST_GATEWAY;
+use vagga_base::hostname::{HOST_GATEWAY, container_host};
 
 use super::problems::DeploymentProblems;
 use super::process::PlannedReleaseProcess;
@@ -109,6 +109,9 @@ fn check_external_hosts(
     context: &DeploymentContext,
     problems: &mut DeploymentProblems,
 ) {
+    let is_database = |prefix: &str| {
+        ["DB_", "DATABASE_"].contains(&prefix) || data_stores::port_by_prefix(prefix).is_some()
+    };
     for process in processes.iter().filter(|process| !process.is_copy()) {
         let Some(network) = process
             .declared()
@@ -129,7 +132,8 @@ fn check_external_hosts(
         };
         let variables = BTreeMap::from_iter(process.info.environ.iter().chain(&process.release.environ));
         for (variable, value) in variables {
-            let Some(host) = container_host(variable, value).filter(|host| !is_known(host)) else {
+            let Some(host) = container_host(variable, value, is_database).filter(|host| !is_known(host))
+            else {
                 continue;
             };
             let problem = format!(
@@ -144,30 +148,6 @@ fn check_external_hosts(
             problems.ask_to_accept(context.file, [format!("external-host:{host}")], problem, fix);
         }
     }
-}
-
-/// Returns the host of a server's address if it has no dot, so that only a container can have it. A URL needs a user or
-/// a port, because the one of a bucket or a queue has neither.
-fn container_host<'a>(variable: &str, value: &'a str) -> Option<&'a str> {
-    let is_database = |prefix: &str| {
-        ["DB_", "DATABASE_"].contains(&prefix) || data_stores::port_by_prefix(prefix).is_some()
-    };
-    let address = match value.split_once("://") {
-        Some((_, rest)) => rest
-            .split('/')
-            .next()
-            .filter(|authority| authority.contains([':', '@']))?,
-        None => variable
-            .strip_suffix("HOST")
-            .is_some_and(is_database)
-            .then_some(value)?,
-    };
-    let host = address.rsplit('@').next()?.split(':').next()?;
-    let is_label = host.starts_with(|c: char| c.is_ascii_lowercase())
-        && host
-            .chars()
-            .all(|c| c.is_ascii_alphanumeric() || "-_".contains(c));
-    is_label.then_some(host)
 }
 
 /// Gives the names of `host-gateway` the address that every node has in the application's network.
