@@ -30,6 +30,9 @@ keys! {
         /// Requires `mode: keep-running`.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         restart_with: Vec<String>,
+        /// Services from `after`. If one of them fails or is unhealthy, this service starts anyway in development.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        start_despite: Vec<String>,
     }
 }
 

@@ -118,9 +118,13 @@ fn start_dependencies(
         service.group_name
     };
     let group = running.map_or(default_group, |group| group.name());
-    for (waits, names) in [
-        (false, &service.config.dependencies.after_start),
-        (true, &service.config.dependencies.after),
+    let optional = &service.config.dependencies.start_despite;
+    let mut required = service.config.dependencies.after.clone();
+    required.retain(|name| !optional.contains(name));
+    for (waits, names, is_required) in [
+        (false, &service.config.dependencies.after_start, true),
+        (true, &required, true),
+        (true, optional, false),
     ] {
         // The steps prepare the service, and a failing one must not prevent the command that repairs it.
         let mut names = names.clone();
@@ -139,7 +143,7 @@ fn start_dependencies(
             _ if service.group.keeps_running() => run_group(project, globals, group, start)? == 0,
             _ => running.is_some(),
         };
-        if !is_started {
+        if is_required && !is_started {
             return Err(VaggaError::new(format!(
                 "the dependencies of {:?} are not running ({}); start them with `vagga {group}`, or pass --no-deps",
                 service.name,

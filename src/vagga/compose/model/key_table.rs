@@ -191,7 +191,7 @@ const WORKLOAD: &[KeyRow] = &[
     honoured("depends_on", Either(&STRINGS, &Names(&Keys(&[&[
         honoured("condition", Choice(&["service_started", "service_healthy", "service_completed_successfully"])),
         honoured("restart", Boolean),
-        row("required", Boolean, ReaderStops, ReaderStops, "the start fails if an optional dependency runs and fails"),
+        row("required", Boolean, Honoured, ReaderStops, "a release fails if an optional dependency runs and fails"),
     ]])))),
     honoured("healthcheck", Keys(&[&[
         honoured("interval retries start_interval start_period timeout", Scalar),

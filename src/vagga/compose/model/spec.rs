@@ -191,7 +191,11 @@ impl SpecReader<'_> {
             }
             match dependency.condition.as_str() {
                 "service_started" => kept.after_start.push(name.clone()),
-                _ => kept.after.push(name.clone()),
+                _ => {
+                    kept.after.push(name.clone());
+                    kept.start_despite
+                        .extend((!dependency.is_required).then(|| name.clone()));
+                }
             }
             if dependency.restarts {
                 kept.restart_with.push(name.clone());

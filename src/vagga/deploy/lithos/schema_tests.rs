@@ -111,6 +111,7 @@ const SAMPLES: &[(&str, ConfigKeyExportEffect, &str, &str)] = &[
     ("!Command.tty", Reported, "#child", "tty: true"),
     ("!Command.stdin_open", Reported, "#child", "stdin-open: true"),
     ("!Command.restart_with", DevelopmentOnly, "#child", "restart-with: [db]"),
+    ("!Command.start_despite", DevelopmentOnly, "#child", "start-despite: [db]"),
     ("!Command.watch", DevelopmentOnly, "#child", "watch: [{ path: src, target: /src }]"),
     ("!Command.network", Reported, "#child", "network: { ip: 172.23.0.1 }"),
     ("!Command.write_mode", Reported, "#child", "write-mode: transient-hard-link-copy"),

@@ -37,6 +37,7 @@ pub fn validate_services(group: &ServiceGroupConfig) -> Vec<ServiceConfigError> 
         for (key, dependencies) in [
             ("after", &info.dependencies.after),
             ("after-start", &info.dependencies.after_start),
+            ("start-despite", &info.dependencies.start_despite),
         ] {
             for dependency in dependencies.iter().filter(|o| !group.children.contains_key(*o)) {
                 add_error(

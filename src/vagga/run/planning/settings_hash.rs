@@ -41,6 +41,7 @@ impl SettingsHash {
             ..info.clone()
         };
         info.dependencies.restart_with.clear();
+        info.dependencies.start_despite.clear();
         SettingsHash::new(info, container.as_ref())
     }
 

@@ -250,6 +250,7 @@ fn supervision_rules(
     ServiceSupervisionRules {
         after: info.dependencies.after.iter().filter_map(index).collect(),
         after_start: info.dependencies.after_start.iter().filter_map(index).collect(),
+        start_despite: info.dependencies.start_despite.iter().filter_map(index).collect(),
         reports_exec: group.keeps_running(),
         stop_timeout: Some(group.stop_timeout(info) * grace_periods),
         readiness_timeout: info.checks.ready.as_ref().map(|r| r.timeout),

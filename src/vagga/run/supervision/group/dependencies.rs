@@ -4,6 +4,7 @@ use lifecycle::order::{self, FailedDependency};
 use lifecycle::{FinalState, Phase, StopReason};
 use vagga_project::config::command::ServiceGroupStopMode;
 
+use super::request::ServiceStartProgress;
 use super::services::{interactive_note, note};
 use super::{ServiceGroupAction, ServiceGroupStateMachine};
 
@@ -37,7 +38,12 @@ impl ServiceGroupStateMachine {
     pub(super) fn blockers(&self, child: usize) -> impl Iterator<Item = usize> + '_ {
         self.members.get(child).into_iter().flat_map(move |member| {
             let after = member.rules.after.iter().copied();
-            let not_ready = after.filter(move |other| !self.satisfies_dependents(*other));
+            let is_given_up = move |other: &usize| {
+                member.rules.start_despite.contains(other)
+                    && matches!(self.start_progress(*other, true), ServiceStartProgress::Failed(_))
+            };
+            let not_ready =
+                after.filter(move |other| !self.satisfies_dependents(*other) && !is_given_up(other));
             let after_start = member.rules.after_start.iter().copied();
             let not_started =
                 after_start.filter(move |other| self.members.get(*other).is_some_and(|m| !m.has_started()));

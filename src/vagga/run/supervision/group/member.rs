@@ -12,6 +12,8 @@ pub struct ServiceSupervisionRules {
     pub after: Vec<usize>,
     /// Services whose program must have started before this service starts.
     pub after_start: Vec<usize>,
+    /// Services from `after` that this service stops waiting for once they have failed.
+    pub start_despite: Vec<usize>,
     /// Whether the container reports that its program runs. Otherwise the fork counts as the start.
     pub reports_exec: bool,
     /// Replaces the group's grace period.
