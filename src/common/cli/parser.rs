@@ -78,6 +78,9 @@ impl<'a> CommandLineGrammar<'a> {
             Err(EarlyExit::Help) => return Err(EarlyExit::Help),
             Err(EarlyExit::UsageError(text)) => text,
         };
+        if let Some(args) = self.without_boolean_value(args) {
+            return self.parse(&args);
+        }
         match self.unknown_option(args) {
             Some(FULL_HELP_OPTION) => return Err(EarlyExit::Help),
             Some(word) => error += &self.hint(option_name(word)),
@@ -118,18 +121,39 @@ impl<'a> CommandLineGrammar<'a> {
         names.filter(|name| name.starts_with("--")).chain(["--help"])
     }
 
-    /// Returns the undeclared long option that has made `args` invalid, if that is the cause.
-    ///
-    /// `argparse` reports its errors only as text. It has reached a word as an option, and not as a value, if
-    /// `--help` takes effect in the place of that word.
-    fn unknown_option<'w>(&self, args: &'w [String]) -> Option<&'w str> {
-        let is_reached = |index: usize| {
-            let probe = [&args[..index], &["--help".into()]].concat();
-            matches!(self.run_argparse(&probe), Err(EarlyExit::Help))
+    /// Returns whether the word after `earlier` is read as an option, and not as a value. `argparse` reports its errors
+    /// only as text, so this function tests whether `--help` takes effect there.
+    fn reads_option_after(&self, earlier: &[String]) -> bool {
+        let probe = [earlier, &["--help".into()]].concat();
+        matches!(self.run_argparse(&probe), Err(EarlyExit::Help))
+    }
+
+    /// Rewrites the first flag that has Docker's form. `--rm=true` becomes `--rm`. `--rm=false` becomes `--no-rm` if
+    /// that flag exists, and is otherwise removed.
+    fn without_boolean_value(&self, args: &[String]) -> Option<Vec<String>> {
+        let is_flag = |name: &str| {
+            let mut flags = self.flags.iter();
+            flags.any(|flag| matches!(flag.value, OptionValueKind::Flag) && flag.names.contains(&name))
         };
+        args.iter().enumerate().find_map(|(index, word)| {
+            let (name, value) = word.split_once('=').filter(|(name, _)| is_flag(name))?;
+            let replacement = match value.parse().ok()? {
+                true => Some(name.to_owned()),
+                false => Some(format!("--no-{}", name.trim_start_matches('-'))).filter(|name| is_flag(name)),
+            };
+            let (earlier, later) = (&args[..index], &args[index + 1..]);
+            self.reads_option_after(earlier)
+                .then(|| [earlier, replacement.as_slice(), later].concat())
+        })
+    }
+
+    /// Returns the undeclared long option that has made `args` invalid, if that is the cause.
+    fn unknown_option<'w>(&self, args: &'w [String]) -> Option<&'w str> {
         let (_, word) = args.iter().enumerate().find(|(index, word)| {
             let is_long_option = word.starts_with("--") && *word != "--";
-            is_long_option && self.long_names().all(|name| name != option_name(word)) && is_reached(*index)
+            is_long_option
+                && self.long_names().all(|name| name != option_name(word))
+                && self.reads_option_after(&args[..*index])
         })?;
         Some(word)
     }
@@ -280,6 +304,20 @@ mod tests {
         for line in ["-C --help-all", "-x --help-all", "--help-all=1"] {
             assert!(matches!(parse(line), Err(EarlyExit::UsageError(_))), "{line}");
         }
+    }
+
+    #[test]
+    fn a_flag_accepts_a_boolean_value() {
+        let grammar = CommandLineGrammar::of::<SimpleOptions>("tool");
+        let options = |words: &[&str]| {
+            let words = Vec::from_iter(words.iter().map(ToString::to_string));
+            grammar.parse(&words).map(|parsed| parsed.options)
+        };
+        assert_eq!(options(&["--quiet=true", "a"]), options(&["--quiet", "a"]));
+        assert_eq!(options(&["--quiet=false", "a"]), Ok(Vec::new()));
+        assert!(options(&["--quiet=maybe", "a"]).is_err());
+        let value = options(&["-C", "--quiet=true", "--quiet=false", "a"]).unwrap();
+        assert_eq!(value[0].1.as_deref(), Some("--quiet=true"));
     }
 
     #[test]

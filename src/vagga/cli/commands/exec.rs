@@ -1,8 +1,12 @@
 //! The `vagga exec` command, which runs a program inside a running service or command.
 
+use std::fs::File;
+use std::os::fd::AsFd;
+
 use common::application::command_line::{DEPLOYED_SERVICE, ExecOptions};
 use common::cli::{CliOption, PositionalArg, flag, options, positional};
 use common::container::overrides::{OverrideOptions, ServiceSettingOverrides};
+use vagga_base::failure::IoErrorContextExt;
 use vagga_run::running_groups::RunningServiceGroups;
 use vagga_run::supervision::container_exec;
 
@@ -12,6 +16,9 @@ use crate::table::RUNNING;
 pub const STREAMS: CliOption = flag(&["-i", "-t", "-T", "--interactive", "--tty", "--no-tty", "--no-TTY"])
     .help("Accepted for Docker compatibility; the program always uses your terminal or pipes")
     .suggest_first(3);
+pub const NO_STDIN: CliOption = flag(&["--no-interactive"])
+    .help("Give the program no input, like --interactive=false")
+    .suggest_first(0);
 pub const ARGS: PositionalArg = positional("args")
     .help("Arguments for the program, passed unchanged")
     .command_line();
@@ -28,6 +35,7 @@ options! {
         /// Run the program in the background, and discard its output
         detach: bool = flag(&["-d", "--detach"]),
         _streams: bool = STREAMS,
+        no_stdin: bool = NO_STDIN,
         /// The running command or service: COMMAND, CHILD or GROUP/CHILD
         service: String = positional("child").complete(RUNNING),
         program: ProgramOptions,
@@ -36,6 +44,7 @@ options! {
     struct RemoteOptions {
         overrides: OverrideOptions,
         _streams: bool = STREAMS,
+        no_stdin: bool = NO_STDIN,
         service: String = DEPLOYED_SERVICE,
         program: ProgramOptions,
     }
@@ -64,6 +73,7 @@ pub const REMOTE: BuiltinCommand = BuiltinCommand::new(
     COMMAND.name,
     "Run a program in a running instance of a service",
     &Handler::Standalone(|globals, options: RemoteOptions| {
+        detach_stdin_if(options.no_stdin)?;
         let ProgramOptions { program, args } = options.program;
         let forwarded = ExecOptions {
             overrides: options.overrides,
@@ -93,7 +103,17 @@ pub fn overrides(project: &VaggaProject, mut options: OverrideOptions) -> Servic
     options.resolve()
 }
 
+/// Keeps the program from consuming the input of the script that runs vagga.
+pub fn detach_stdin_if(is_requested: bool) -> Result<(), VaggaError> {
+    if is_requested {
+        let null = File::open("/dev/null").with_path("open", "/dev/null")?;
+        sys::process::dup_to(null.as_fd(), 0).with_path("read", "/dev/null")?;
+    }
+    Ok(())
+}
+
 fn run(project: &VaggaProject, _: &VaggaGlobalOptions, options: Options) -> Result<u8, VaggaError> {
+    detach_stdin_if(options.no_stdin)?;
     let name = &options.service;
     let groups = RunningServiceGroups::for_project(project)?;
     let pid = find_init_pid(&groups, name).or_else(|failure| {

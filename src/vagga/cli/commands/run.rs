@@ -56,6 +56,7 @@ pub const REMOTE: BuiltinCommand = BuiltinCommand::new(
 
 fn run(project: &VaggaProject, globals: &VaggaGlobalOptions, options: Options) -> Result<u8, VaggaError> {
     let flags = &options.flags;
+    exec::detach_stdin_if(flags.no_stdin)?;
     let name = &options.name;
     let argv = Vec::from_iter(options.program.into_iter().chain(options.args));
     let mut globals = globals::with_build_mode(globals, flags.build_mode);
@@ -107,6 +108,7 @@ fn run(project: &VaggaProject, globals: &VaggaGlobalOptions, options: Options) -
 
 fn run_remotely(globals: &VaggaGlobalOptions, options: RemoteOptions) -> Result<u8, VaggaError> {
     let flags = &options.flags;
+    exec::detach_stdin_if(flags.no_stdin)?;
     if let Some(option) = flags.given.find::<RunFlags>(LOCAL_RUN_ONLY) {
         return Err(REMOTE.usage_failure(&format!(
             "{} cannot be used with --on, because the release determines the image, the mounts and the network; \

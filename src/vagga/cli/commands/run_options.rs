@@ -19,7 +19,7 @@ use vagga_run::planning::volumes::PROJECT_MOUNT_POINT;
 use vagga_run::up_options::{BUILD, PULL, REMOVE_ORPHANS, pull_policy};
 
 use super::VaggaProject;
-use super::exec::STREAMS;
+use super::exec::{NO_STDIN, STREAMS};
 
 /// The tag of the options that do not work with a plain container.
 pub const NEEDS_SERVICE: &str = "needs a service";
@@ -49,6 +49,7 @@ options! {
         /// the user, variables, mounts and network need a service
         service: bool = flag(&["--service"]).suggest_first(0),
         _streams: bool = STREAMS.suggest_first(0).tags(FOR_SERVICE),
+        no_stdin: bool = NO_STDIN,
         remove_orphans: bool = REMOVE_ORPHANS.suggest_first(0),
         /// Publish the service's ports
         service_ports: bool = flag(&["-P", "--service-ports"]).suggest_first(0).tags(FOR_LOCAL_SERVICE),
