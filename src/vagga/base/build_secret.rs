@@ -12,14 +12,16 @@ keys! {
         File(PathBuf as RELATIVE),
         /// A variable from `.env`, or an allowed environment variable.
         Env(String),
+        /// A file in one of the user's `external-volumes`, as `/volumes/NAME/PATH`.
+        External(String),
     }
 }
 
 impl BuildSecretSource {
-    /// Returns the variable or the project path.
+    /// Returns the variable or the path.
     pub fn name(&self) -> String {
         match self {
-            BuildSecretSource::Env(name) => name.clone(),
+            BuildSecretSource::Env(name) | BuildSecretSource::External(name) => name.clone(),
             BuildSecretSource::File(_) => self.file().unwrap_or_default().display().to_string(),
         }
     }
@@ -28,7 +30,7 @@ impl BuildSecretSource {
     pub fn file(&self) -> Option<PathBuf> {
         match self {
             BuildSecretSource::File(path) => Some(path.iter().filter(|name| *name != ".").collect()),
-            BuildSecretSource::Env(_) => None,
+            BuildSecretSource::Env(_) | BuildSecretSource::External(_) => None,
         }
     }
 }

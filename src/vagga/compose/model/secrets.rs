@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use vagga_base::build_secret::BuildSecretSource;
 
 use super::ModelSource;
+use super::volumes::{bind_source, outside_project_note};
 use crate::Checked;
 use crate::load::paths::{join, project_relative};
 use crate::load::tree::ComposeYamlNode;
@@ -66,13 +67,19 @@ pub(super) fn read_build_secret(
 ) -> Checked<(String, BuildSecretSource)> {
     let name = definition_name(entry);
     let get = |key| source.document.get("secrets")?.get(name)?.get_text(key);
-    let source = match (get("environment"), get("file").and_then(|file| join("", file))) {
+    let refuse = |problem: &str| {
+        let warning = entry.warning(format!("build: the secret {name}: {problem}"));
+        warning.unsupported("build.secrets", Some(name))
+    };
+    let source = match (get("environment"), get("file")) {
         (Some(variable), _) => BuildSecretSource::Env(variable.into()),
-        (_, Some(file)) => BuildSecretSource::File(file.into()),
-        _ => {
-            let text = format!("build: the secret {name} needs `environment` or a `file` in the project");
-            return Err(entry.warning(text).unsupported("build.secrets", Some(name)));
-        }
+        (_, Some(file)) => match join("", file) {
+            Some(path) => BuildSecretSource::File(path.into()),
+            None => bind_source(file, &source.variables.context.host)
+                .map(BuildSecretSource::External)
+                .ok_or_else(|| refuse(&outside_project_note(file)))?,
+        },
+        _ => return Err(refuse("add `environment` or `file` to its definition")),
     };
     Ok((entry.get_text("target").unwrap_or(name).into(), source))
 }

@@ -170,7 +170,7 @@ fn volume_name(mount: &ComposeMount, note: &mut impl FnMut(&str, String)) -> Str
     name.replace('/', "-")
 }
 
-fn outside_project_note(source: &str) -> String {
+pub(super) fn outside_project_note(source: &str) -> String {
     let next_step = if source.starts_with('.') {
         "run `vagga import DIR/FILE` from a parent directory that contains it".into()
     } else {
@@ -180,7 +180,7 @@ fn outside_project_note(source: &str) -> String {
 }
 
 /// Returns the path for `!BindRW` if `source` is in the project or in one of the user's external volumes.
-fn bind_source(source: &str, host: &ComposeHostInputs) -> Option<String> {
+pub(super) fn bind_source(source: &str, host: &ComposeHostInputs) -> Option<String> {
     if let Some(path) = project_relative(source) {
         return Some(container_path(&path));
     }

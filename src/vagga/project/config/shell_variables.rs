@@ -84,7 +84,7 @@ fn build_secret_variables(project: &ComposeProject) -> BTreeSet<String> {
     let secrets = builds.flat_map(|build| build.secrets.values());
     let variables = secrets.filter_map(|source| match source {
         BuildSecretSource::Env(name) => Some(name.clone()),
-        BuildSecretSource::File(_) => None,
+        BuildSecretSource::File(_) | BuildSecretSource::External(_) => None,
     });
     variables.collect()
 }

@@ -102,7 +102,7 @@ impl DockerBuildContext {
             BuildSecretSource::File(path) => resolve_in_project(project, path)
                 .ok()
                 .map(|path| literal_rule(&path)),
-            BuildSecretSource::Env(_) => None,
+            BuildSecretSource::Env(_) | BuildSecretSource::External(_) => None,
         });
         let mut checkouts = find_checkouts(project, &dir);
         // In a worktree, `.git` is a file with a path on the host, which is useless in an image.

@@ -79,6 +79,15 @@ pub fn plan(
     for (name, source) in mounted(project, processes) {
         let value = match source {
             BuildSecretSource::Env(_) => variable(values, &name, problems),
+            BuildSecretSource::External(_) => {
+                problems.ask_to_accept_loss(
+                    file,
+                    [format!("local-build-secret:{name}")],
+                    format!("A build reads the secret file {name} from this workstation."),
+                    "Unless that file only logs in to a registry, use a variable or a file of the project instead.",
+                );
+                None
+            }
             // A production environment file, or the question for one, takes care of this path.
             BuildSecretSource::File(_) if values.host.env_files.contains_key(&name) => None,
             BuildSecretSource::File(_) => {

@@ -1,7 +1,8 @@
 //! Reads the values of `RUN --mount=type=secret`. A value is read only when its instruction runs, so the
 //! configuration, versions and layer keys never contain it.
 
-use vagga_base::failure::VaggaError;
+use vagga_base::failure::{IoErrorContextExt, VaggaError};
+use vagga_base::fetch::local_path;
 use vagga_base::selection::CompiledFileFilter;
 
 use crate::dockerfile::context::{BuildSecretSource, DockerBuildContext};
@@ -36,6 +37,11 @@ pub fn read(
                 .read(path)
                 .map(Some)
                 .map_err(|e| e.with_context(&subject));
+        }
+        Some(BuildSecretSource::External(path)) => {
+            let file = local_path(path, &b.project.root, &b.project.settings.external_volumes)
+                .ok_or_else(|| VaggaError::new(format!("{subject}: {path:?} must start with /volumes/")))??;
+            return Ok(Some(std::fs::read(&file).with_path("read", &file)?));
         }
         Some(BuildSecretSource::Env(name)) => match b.project.variable(name)? {
             Some(value) => {

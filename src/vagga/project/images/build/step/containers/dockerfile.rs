@@ -39,7 +39,7 @@ keys! {
         args: BTreeMap<String, String>,
         /// Maps image names in `FROM` or `--from` to containers that replace them.
         images: BTreeMap<String, String>,
-        /// Build secrets for `RUN --mount=type=secret`, by ID: `!File PATH` or `!Env VARIABLE`.
+        /// Build secrets for `RUN --mount=type=secret`, by ID: `!File PATH`, `!Env VARIABLE` or `!External /volumes/NAME`.
         #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
         secrets: BTreeMap<String, BuildSecretSource>,
         /// IDs of the `RUN --mount=type=ssh` mounts that get your SSH agent, usually `[default]`. Requires the setting
