@@ -11,7 +11,7 @@ const THIRD_PARTY_WORDS: &str = "API AWS AZURE CAPTCHA CLIENT CLOUDFLARE DISCORD
     LICENSE OAUTH OAUTH2 OIDC PAYPAL RECAPTCHA S3 SAML SENDGRID SENTRY SLACK STRIPE TELEGRAM TWILIO TWITTER WEBHOOK";
 /// Words of secrets whose value the application's owner may choose freely.
 const OWN_SECRET_WORDS: &str =
-    "ADMIN COOKIE CSRF DJANGO ENCRYPTION FLASK JWT NEXTAUTH ROOT SESSION SUPERUSER";
+    "ADMIN COOKIE CSRF DJANGO ENCRYPTION FLASK JWT NEXTAUTH ROOT SALT SESSION SUPERUSER";
 const GENERIC_WORDS: &str = "APP AUTH BASE KEY PASSWORD SECRET";
 /// Services whose clients name their credential after a hosted product, such as `AWS_SECRET_ACCESS_KEY`.
 const SELF_HOSTED_APIS: &str = "MINIO MEILI TYPESENSE";
@@ -57,20 +57,23 @@ pub fn has_part(name: &str, list: &str) -> bool {
 }
 
 fn is_password(name: &str) -> bool {
-    has_part(name, "PASSWORD PASSWD PASSPHRASE _PWD") || has_word(name, "PASS DBPASS PGPASS")
+    has_part(name, "PASSWORD PASSWD PASSPHRASE _PWD")
+        || has_word(name, "PASS DBPASS PGPASS")
+        || ["REDIS_AUTH", "REDISCLI_AUTH"]
+            .iter()
+            .any(|ending| name.ends_with(ending))
 }
 
 /// Returns whether the variable `name` holds a credential. `value` is empty if it is unknown.
 pub fn is_credential(name: &str, value: &str) -> bool {
-    let is_setting = words(name)
-        .last()
-        .is_some_and(|word| is_listed(word, SETTING_SUFFIXES))
+    let last_word = words(name).pop().unwrap_or_default();
+    let is_setting = is_listed(&last_word, SETTING_SUFFIXES)
         || is_listed(value, FLAG_VALUES)
         || (has_word(name, FLAG_WORDS) && is_password(name));
     let is_location = value.contains("://")
         || value.starts_with("/run/")
         || (value.starts_with(['/', '.']) && value.contains('/') && value.contains('.'));
-    let is_key = has_word(name, "KEY APIKEY") && !has_word(name, PUBLIC_KEY_WORDS);
+    let is_key = has_word(name, "KEY APIKEY") && !has_word(name, PUBLIC_KEY_WORDS) || last_word == "SALT";
     !is_setting
         && (has_part(name, "SECRET PASSWORD TOKEN") || (!is_location && (is_key || is_password(name))))
 }
@@ -171,6 +174,9 @@ mod tests {
             "DB_PASS",
             "PAPERLESS_DBPASS",
             "GITEA__database__PASSWD",
+            "SALT",
+            "WORDPRESS_NONCE_SALT",
+            "REDIS_AUTH",
         ] {
             assert!(is_credential(name, "x"), "{name}");
         }
@@ -180,6 +186,8 @@ mod tests {
             "MYSQL_RANDOM_ROOT_PASSWORD",
             "GPG_KEY",
             "KEYBOARD",
+            "SALT_ROUNDS",
+            "SMTP_AUTH",
             "BYPASS",
             "PWD",
         ] {

@@ -307,7 +307,7 @@ fn choose_remedy(
     }
     if group
         .iter()
-        .any(|variable| is_deployed(variable) && has_word(&variable.name, "KEY ENCRYPTION"))
+        .any(|variable| is_deployed(variable) && has_word(&variable.name, "KEY ENCRYPTION SALT"))
     {
         return SecretRemedy::Enter(
             "Enter the key; stored data may depend on the one that is deployed".into(),
