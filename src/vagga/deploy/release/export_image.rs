@@ -160,11 +160,17 @@ impl ReleaseImageExport<'_> {
             files.add(&members)?;
             files.create_empty(PROJECT_DIR.as_ref(), false)?;
             files.create_empty(PRIVATE_CONTAINER_FILES_DIR.as_ref(), false)?;
-            for (name, file) in members
-                .iter()
-                .filter_map(|member| container_files.get_key_value(&member.name))
-            {
-                write_container_file(top, container_file_path(name, true).as_ref(), file)?;
+            let root = ConfinedRootDir::open(image.root())?;
+            for member in &members {
+                let Some(file) = container_files.get(&member.name) else {
+                    continue;
+                };
+                // lithos cannot create the working directory in a read-only root.
+                let is_mounted = enclosing_mount(&member.mounts, &file.workdir).is_some();
+                if !file.writable_root && !is_mounted && !root.exists(&file.workdir) {
+                    files.create_empty(&file.workdir, false)?;
+                }
+                write_container_file(top, container_file_path(&member.name, true).as_ref(), file)?;
             }
             times::set_content_based_times(top, epoch)
         };
