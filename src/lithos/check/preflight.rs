@@ -65,11 +65,13 @@ pub fn check_container(
             .map_err(prefix_with("executable"))
             .err(),
     );
-    problems.extend(
-        check_directory(&view, &process.workdir)
-            .map_err(prefix_with("workdir"))
-            .err(),
-    );
+    if !view.mapped_root_may_enter(&process.workdir) {
+        problems.extend(
+            check_directory(&view, &process.workdir)
+                .map_err(prefix_with("workdir"))
+                .err(),
+        );
+    }
     if !process.interactive
         && let Some(file) = &process.output
     {

@@ -345,6 +345,18 @@ impl<'a> SimulatedRootfs<'a> {
         self.has_permission(resolved, 0o2)
     }
 
+    /// Returns `true` if the container has a user namespace, whose capabilities give access to the directory `path`.
+    pub fn mapped_root_may_enter(&self, path: &Path) -> bool {
+        let may_enter = |dir: ResolvedContainerPath<'_>| {
+            dir.is_directory()
+                && (self.may_execute(&dir) || dir.stat.iter().all(|stat| self.is_owner_mapped(stat)))
+        };
+        self.ids.is_mapped()
+            && path
+                .ancestors()
+                .all(|dir| self.resolve_as_root(dir).is_ok_and(may_enter))
+    }
+
     /// Returns `true` if the container's root user can create entries in `dir`.
     fn root_may_create_in(&self, dir: &ResolvedContainerPath<'_>) -> bool {
         let is_permitted = |stat: &FileStatMetadata| self.is_owner_mapped(stat) || self.may_write(dir);

@@ -189,6 +189,13 @@ fn exec_service(
     )
 }
 
+/// As in Docker, the service's user needs no access to the directory. The confined lookup follows no link of procfs,
+/// which could lead to a descriptor of the host.
+fn enter_workdir_as_root(process: &ContainerProcessSpec) -> io::Result<()> {
+    let dir = ConfinedRootDir::open("/")?.open_dir(&process.workdir)?;
+    Ok(nix::unistd::fchdir(dir)?)
+}
+
 fn enter_workdir(process: &ContainerProcessSpec) -> Result<(), String> {
     let workdir = &process.workdir;
     nix::unistd::chdir(workdir).map_err(|e| {
@@ -236,6 +243,7 @@ fn prepare(
         // Few services use this path, so a kernel that refuses the mount must not prevent the start.
         let _ = show_descriptors_as_pid1();
     }
+    let is_in_workdir = ids.is_mapped() && enter_workdir_as_root(process).is_ok();
     let (uid, gid) = (ids.uid, ids.gid);
     if process.ambient {
         capability::keep_across_setuid().map_err(step(
@@ -264,7 +272,9 @@ fn prepare(
         "cannot protect the container's process from debuggers (a seccomp filter on the host may block \
          prctl(PR_SET_DUMPABLE))",
     ))?;
-    enter_workdir(process)?;
+    if !is_in_workdir {
+        enter_workdir(process)?;
+    }
     let file = open_configured_output(process)?;
     let file_fd = file.as_ref().map(AsFd::as_fd);
     let output = descriptors.output.map(|inherited| file_fd.or(inherited));
