@@ -29,7 +29,7 @@ use crate::knot::planning::account::ContainerUserAccount;
 use crate::knot::planning::compose::{PRIVATE_IMAGE_DIR, compose};
 use crate::knot::planning::inputs::{ContainerSpecInputs, ProbedHostImageFiles};
 use crate::knot::planning::spec::ContainerSpec;
-use crate::knot::planning::timezone::ContainerTimeZone;
+use crate::knot::planning::timezone::{ContainerTimeZone, is_unset_host_zone};
 use crate::knot::planning::{hosts, mount_order};
 use crate::{image, policy};
 
@@ -195,7 +195,11 @@ impl LoadedContainerConfig {
             let found = etc.as_ref().map(|etc| etc.lstat(name));
             matches!(found, Some(Ok(metadata)) if metadata.kind() == FileKind::File)
         };
-        let zone = self.container.timezone.as_ref();
+        let zone = self
+            .container
+            .timezone
+            .as_ref()
+            .filter(|name| !is_unset_host_zone(name));
         let zone = zone
             .map(|name| ContainerTimeZone::load(name, image))
             .transpose()?;

@@ -47,6 +47,11 @@ pub fn zone_file_path(timezone: &str) -> PathBuf {
     }
 }
 
+/// Returns whether `timezone` selects the zone of a host that has none. Such a host uses UTC, like an image.
+pub fn is_unset_host_zone(timezone: &str) -> bool {
+    timezone == HOST_ZONE_NAME && !Path::new(LOCALTIME_PATH).exists()
+}
+
 impl ContainerTimeZone {
     /// Loads the zone named by the container file's `timezone` setting, which is untrusted. An error is a
     /// single line that names the zone file.
