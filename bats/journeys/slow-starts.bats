@@ -94,9 +94,13 @@ worker_runs() { shop logs worker | grep -c 'the worker has started$'; }
 @test "a worker that exits with code 0 is repeated only if it has a restart policy" {
     sed -i "s/^volumes:/  worker: {build: ., command: sh -c 'echo the worker has started; sleep 3'}\n&/" compose.yaml
     run -0 shop deploy
-    contains "$output" 'it has exited with code 0, and is not restarted'
+    contains "$output" 'worker has exited with code 0, and is not restarted'
     holds_for 10 prints '^1$' worker_runs
     prints '^worker .* exited with code 0$' shop ps
+    prints '^worker.0 .* exited' shop top
+    [[ $(shop ps) != *'not restarted'* ]]
+    run -126 shop deploy
+    contains "$output" 'one-shot:worker'
     sed -i 's/worker: {/&restart: always, /' compose.yaml
     run shop deploy
     within 30 prints '^[3-9]$' worker_runs

@@ -357,6 +357,9 @@ pub struct DeployedApplication {
     /// The services whose files outside volumes cannot be copied into a new volume. The client adds them.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub services_with_stranded_files: BTreeSet<String>,
+    /// The services that have exited with code 0, and are not restarted. The client adds them.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub finished_services: BTreeSet<String>,
     /// The CPU architecture to build the next release for. The client adds it to the node's response.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub architecture: Option<String>,

@@ -126,6 +126,7 @@ pub fn adapt(
     for service in processes.iter_mut().filter(|process| process.is_service()) {
         first_start::check_image_files(service, context, problems);
         first_start::check_passwords(service, context, problems);
+        traits::check_finished(service, context, problems);
         traits::assign(service);
     }
     traits::keep_embedded_aliases(processes, context.deployed);

@@ -6,7 +6,9 @@ use std::time::Duration;
 use common::application::process::{DeployedApplication, ServiceTraits};
 use common::service::ServiceRestartPolicy;
 
+use super::problems::DeploymentProblems;
 use super::process::PlannedReleaseProcess;
+use super::production::DeploymentContext;
 
 /// Many images migrate their data before they listen.
 const DEFAULT_START_TIMEOUT: Duration = Duration::from_secs(600);
@@ -91,6 +93,29 @@ fn start_timeout(service: &PlannedReleaseProcess) -> Option<Duration> {
 fn stays_exited(service: &PlannedReleaseProcess) -> bool {
     let is_server = super::ports::has_declared_port(service) || service.record.readiness.is_some();
     !is_server && service.declared().is_some() && service.info.restart != ServiceRestartPolicy::always
+}
+
+/// Asks about a service without a restart policy that has exited. Until then, a seed script looks like a worker.
+pub fn check_finished(
+    service: &PlannedReleaseProcess,
+    context: &DeploymentContext,
+    problems: &mut DeploymentProblems,
+) {
+    let name = &service.name;
+    if context.deployed.finished_services.contains(name)
+        && stays_exited(service)
+        && service.info.restart == ServiceRestartPolicy::never
+    {
+        problems.ask_to_accept(
+            context.file,
+            [format!("one-shot:{name}")],
+            format!("{}: {name} has exited with code 0. It would run again whenever it moves to another node.", service.location()),
+            format!(
+                "If it must keep running, add `restart: unless-stopped`. If it runs once, list it under `jobs` or `setup` in {}.",
+                context.file.name
+            ),
+        );
+    }
 }
 
 /// A command or a URL can contain a password, so the description has neither.

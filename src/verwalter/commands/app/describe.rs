@@ -54,6 +54,9 @@ pub fn fetch(target: &ApplicationTarget, includes_files: bool) -> Result<Applica
         if includes_files {
             let view = target.query_files(client, TIMEOUT)?;
             add_instance_files(&mut deployed, &view);
+            let services = view.overview.status.services.iter();
+            let finished = services.filter(|(_, health)| health.finished > 0);
+            deployed.finished_services = finished.map(|(name, _)| name.clone()).collect();
             super::set_aside::print_warning(&target.application, &view);
         }
     }

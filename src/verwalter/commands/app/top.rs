@@ -152,6 +152,16 @@ fn combine(
         total.add_unknown_node(node, UNREACHABLE);
     }
     add_unreported_instances(view, &mut total.instances);
+    for instance in &mut total.instances {
+        // lithos reports a finished instance as ready, because its dependents may start.
+        let health = view.overview.status.services.get(&instance.service);
+        if health.is_some_and(|health| health.finished > 0)
+            && instance.restarts == Some(0)
+            && instance.last_exit.is_some()
+        {
+            instance.status = "exited".into();
+        }
+    }
     total
         .instances
         .retain(|instance| services.contains(&instance.service));

@@ -228,7 +228,11 @@ impl RolloutMonitor {
             .then(|| format!("using the existing data in {volumes}; no setup step runs"));
         let rollback = (self.is_detailed && self.is_rolling_back(status))
             .then(|| format!("{} has failed; checking the previous release", self.version));
+        let finished = status.services.iter().filter(|(_, health)| health.finished > 0);
+        let finished =
+            finished.map(|(name, _)| format!("{name} has exited with code 0, and is not restarted"));
         let lines = existing.into_iter().chain(jobs).chain(rollback).chain(problems);
+        let lines = lines.chain(finished.filter(|_| is_deployed));
         lines.filter(|line| self.printed.insert(line.clone())).collect()
     }
 

@@ -182,7 +182,6 @@ impl ReleaseMachine<'_> {
             data: &self.records.data,
             network: &self.records.network,
         };
-        view.report_finished_services(&mut self.effects);
         let status = view.status(&self.effects);
         let hosts = network
             .services

@@ -115,16 +115,6 @@ impl ApplicationView<'_, '_> {
         }
     }
 
-    /// A worker that has exited looks like a finished seed script, so both are reported.
-    pub(super) fn report_finished_services(&self, effects: &mut StepEffects) {
-        let services = self.rollout.services(self.state.target());
-        for (name, _) in services.filter(|(name, service)| self.service_health(name, service).finished > 0) {
-            let text = "it has exited with code 0, and is not restarted; add `restart: unless-stopped` to keep it \
-                        running, or list it under `jobs` or `setup` in the deploy file";
-            effects.warn(Some(name), text.into());
-        }
-    }
-
     /// Returns the status without its problems, to which the scheduler adds those of the placement.
     pub(super) fn status(&self, effects: &StepEffects) -> ApplicationStatus {
         let services = self.rollout.release(self.state.target()).iter();
