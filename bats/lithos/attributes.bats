@@ -65,6 +65,14 @@ zones() { [ -e /usr/share/zoneinfo/Europe/Berlin ] || skip 'no time zones here';
     install -D /usr/share/zoneinfo/Europe/Berlin "$IMAGE/usr/share/zoneinfo/Europe/Berlin"
     run inside p
     contains "$output" $'+0100\nTZ=Europe/Berlin'
+    if [ -L /etc/localtime ]; then
+        # The host's link has no target.
+        probe p 'timezone: host'
+        export -f knot inside instance
+        export L
+        run unshare -m bash -c 'mount -t tmpfs none /usr/share/zoneinfo && inside p'
+        contains "$output" $'+0000\nTZ=\n'
+    fi
     probe p 'timezone: Europe/Nowhere'
     run inside p
     contains "$output" 'timezone: /usr/share/zoneinfo/Europe/Nowhere: No such file'

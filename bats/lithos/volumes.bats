@@ -47,6 +47,12 @@ SH
     done
 }
 
+@test "the process starts in a workdir that only the container's root can enter" {
+    install -d -m 700 -o 10000 -g 10000 "$IMAGE/closed"
+    script s 'workdir: /closed' <<< 'pwd; ls 2> /dev/null || echo denied'
+    [ "$(checked)" = '/closed denied' ]
+}
+
 @test "mounts nest, and the container's root creates missing mount points and the workdir" {
     script s 'writable-root: true' 'workdir: /new/dir' 'volumes:' '  /var/run: !Tmpfs {files: {a/b: text}}' \
         '  /run/db: !Tmpfs {mode: 0o750}' '  /run/a/key: !File {content: "@{lithos:config_filename}", mode: 0o600}' \

@@ -387,3 +387,10 @@ YAML
     container_file web | grep -E '^timezone: "?host'
     [[ "$(container_file cron)" != *timezone* ]]
 }
+
+@test "the release creates the working directory of a read-only service" {
+    compose_project <<< 'services: {web: {build: ., ports: ["8080:80"], read_only: true, working_dir: /new/dir}}'
+    commit
+    deploy
+    recorded web/top | grep '^/new/dir 40755 '
+}

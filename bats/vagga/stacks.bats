@@ -494,3 +494,23 @@ YAML
     events_are report
     [ "$(vagga config --format json | jq -c '[.services, .jobs | keys]')" = '[["db"],["report","rotate"]]' ]
 }
+
+@test "up and run continue without a failed optional dependency, and --interactive=false leaves the input to the script" {
+    echo 'services: {seed: {build: ., command: sh -c "sleep 1; exit 3"},
+        db: {depends_on: {seed: {condition: service_completed_successfully, required: false}}}}' > compose.override.yaml
+    vagga up -d
+    [ "$(echo rest | { vagga exec --interactive=false db cat; vagga run --interactive=false db cat; sed s/^/left:/; })" = left:rest ]
+    [ "$(echo input | vagga exec --interactive=true db cat)" = input ]
+    vagga down
+    sed -i 's/false/true/' compose.override.yaml
+    run ! vagga up -d
+}
+
+@test "a build secret outside the project needs the user's permission" {
+    echo token > "$BATS_TEST_TMPDIR/npmrc"
+    echo 'RUN --mount=type=secret,id=npmrc,required tr a-z A-Z < /run/secrets/npmrc > /out' >> Dockerfile
+    echo "{services: {db: {build: {secrets: [npmrc]}}}, secrets: {npmrc: {file: $BATS_TEST_TMPDIR/npmrc}}}" > compose.override.yaml
+    run -121 vagga build
+    contains "$output" "external-volumes: {NAME: $BATS_TEST_TMPDIR/npmrc}"
+    [ "$(VAGGA_SETTINGS="external-volumes: {npmrc: $BATS_TEST_TMPDIR/npmrc}" vagga run db cat /out)" = TOKEN ]
+}
