@@ -397,14 +397,11 @@ fn check_instances(
                 .iter()
                 .map(|(instance, _)| u64::from(instance.restarts))
                 .sum();
-            let text = match last.cause {
-                Some(instance::InstanceExitCause::Setup) => format!("cannot start, {restarts} attempts"),
-                Some(cause) if last.phase == instance::ServiceInstancePhase::Failed => {
-                    format!("has reached its restart limit: {cause}, {restarts} restarts")
-                }
-                Some(cause) => format!("is in a crash loop: {cause}, {restarts} restarts"),
-                None => format!("is in a crash loop: {restarts} restarts"),
-            };
+            let text = instance::describe_crash_loop(
+                last.cause,
+                last.phase == ServiceInstancePhase::Failed,
+                restarts,
+            );
             built_in_alert(
                 CRASH_LOOP,
                 &key,

@@ -85,6 +85,22 @@ pub enum InstanceExitCause {
     Unknown,
 }
 
+/// Describes instances that fail repeatedly, as the rest of a sentence that begins with their service's name.
+pub fn describe_crash_loop(
+    last_cause: Option<InstanceExitCause>,
+    has_reached_limit: bool,
+    restarts: u64,
+) -> String {
+    match last_cause {
+        Some(InstanceExitCause::Setup) => format!("cannot start, {restarts} attempts"),
+        Some(cause) if has_reached_limit => {
+            format!("has reached its restart limit: {cause}, {restarts} restarts")
+        }
+        Some(cause) => format!("is in a crash loop: {cause}, {restarts} restarts"),
+        None => format!("is in a crash loop: {restarts} restarts"),
+    }
+}
+
 /// The current status of a service instance, as published in its `state` metric.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct InstanceStateMetric {

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use common::application::activity::InstanceActivity;
-use common::metrics::instance::{InstanceExitCause, ServiceInstancePhase};
+use common::metrics::instance::{ServiceInstancePhase, describe_crash_loop};
 use serde_derive::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use sys::time::UnixTime;
@@ -270,17 +270,16 @@ fn describe_problem(instances: &[ServiceInstanceStatus]) -> Option<String> {
     } else {
         format!(" ({} of {} instances)", failing.len(), instances.len())
     };
-    let text = match (worst.crashes, &worst.cause) {
-        (false, _) if worst.is_unhealthy() => "is unhealthy".into(),
-        (false, _) => "did not become ready in time".into(),
-        (true, Some(ReportedInstanceExitCause::Reported(InstanceExitCause::Setup))) => {
-            format!("cannot start, {restarts} attempts")
-        }
-        (true, Some(cause)) if !worst.is_restarting_repeatedly() => {
-            format!("has reached its restart limit: {cause}, {restarts} restarts")
-        }
-        (true, Some(cause)) => format!("is in a crash loop: {cause}, {restarts} restarts"),
-        (true, None) => format!("is in a crash loop: {restarts} restarts"),
+    let text = if worst.crashes {
+        let cause = match worst.cause {
+            Some(ReportedInstanceExitCause::Reported(cause)) => Some(cause),
+            Some(ReportedInstanceExitCause::Unrecognized(_)) | None => None,
+        };
+        describe_crash_loop(cause, !worst.is_restarting_repeatedly(), restarts)
+    } else if worst.is_unhealthy() {
+        "is unhealthy".into()
+    } else {
+        "did not become ready in time".into()
     };
     // A process that exits by itself fails its check only as a consequence.
     Some(
