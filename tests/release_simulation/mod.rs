@@ -4,6 +4,7 @@
 //! and compares each result with that of `docker compose up`. `SEED` selects the scenarios, and `SCENARIOS` sets their
 //! number.
 
+mod outages;
 mod project;
 mod server;
 mod visitors;
@@ -67,7 +68,10 @@ pub enum Violation {
 
 fn place_on_only_node(request: &PlacementRequest) -> ServicePlacement {
     let placed = BTreeMap::from_iter(request.hosts.iter().map(|host| (host.clone(), request.instances)));
-    ServicePlacement { serving: placed.clone(), placed }
+    ServicePlacement {
+        serving: placed.clone(),
+        placed,
+    }
 }
 
 struct Scenario {

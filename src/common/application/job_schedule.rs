@@ -5,11 +5,16 @@
 //! `@monthly` and `@yearly`.
 
 use std::ops::RangeInclusive;
+use std::time::Duration;
 
 use sys::calendar;
 use sys::time::UnixTime;
 
 use super::time_zone::TimeZoneRule;
+
+/// If the clock goes back by up to this much, no run is repeated. After a larger jump, the earlier time counts as
+/// wrong, because waiting for it could suspend a command for days.
+pub const MAX_CLOCK_SKEW: Duration = Duration::from_secs(300);
 
 const DAY: i64 = 86_400;
 const WEEKDAYS: [&str; 7] = ["sun", "mon", "tue", "wed", "thu", "fri", "sat"];

@@ -38,6 +38,21 @@ keys! {
 }
 
 keys! {
+    /// The times at which a job runs.
+    #[derive(Eq)]
+    pub struct JobTimerConfig {
+        /// A time such as `03:30` or `sun 03:30`, an interval such as `every 10m`, or a cron expression.
+        schedule: String,
+        /// A POSIX rule such as `CET-1CEST,M3.5.0,M10.5.0/3`. The default is UTC.
+        time_zone: Option<String>,
+        /// A Unix time in seconds. One run replaces all those that were missed after this time.
+        since: u64 as POSITIVE_LIMIT,
+        /// Seconds after which a run is stopped.
+        timeout: Option<u32>,
+    }
+}
+
+keys! {
     /// An entry in the processes file, which selects a container to run.
     #[implement(Default)]
     pub struct ConfiguredProcess {
@@ -52,6 +67,8 @@ keys! {
         revision: Option<String>,
         /// Like `revision`, but the new instances start without the files of `keep-files`.
         recreation: Option<String>,
+        /// Runs a job on a schedule, instead of when its entry appears or changes.
+        timer: Option<JobTimerConfig>,
         /// Name of the release, for metrics and logs. Changing this key replaces no instance.
         release: Option<String>,
         /// Number of instances (replicas) to run.

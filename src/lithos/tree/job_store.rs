@@ -12,6 +12,7 @@ use common::metrics::instance::InstanceExitCause;
 use common::metrics::job::{JobState, JobStatus, JobStatusMap};
 use serde_derive::{Deserialize, Serialize};
 use sys::fs::replace;
+use sys::time::UnixTime;
 
 use super::containers::container_handle::container_exit;
 use super::containers::records::ContainerRecordStore;
@@ -95,13 +96,31 @@ impl JobRunStore {
             .collect()
     }
 
-    /// Records that the job `key` is about to start. The job must not start if this fails.
-    pub fn record_start(&mut self, key: &str, instance: &str) -> Result<(), String> {
+    /// Returns the start time and the state of the latest run that the timer of `key` has started.
+    pub fn last_timer_run(&self, key: &str) -> Option<(UnixTime, JobState)> {
+        let status = &self.runs.get(key)?.status;
+        Some((
+            UnixTime::from_millis(status.revision.as_ref()?.parse().ok()?),
+            status.state,
+        ))
+    }
+
+    /// Records that the job `key` is about to start. The job must not start if this fails. The run of a
+    /// timer has its `start_time` as the revision.
+    pub fn record_start(
+        &mut self,
+        key: &str,
+        instance: &str,
+        start_time: Option<UnixTime>,
+    ) -> Result<(), String> {
         let status = JobStatus {
             state: JobState::Running,
-            revision: ContainerInstanceConfig::parse(instance)
-                .ok()
-                .and_then(|config| config.revision),
+            revision: match start_time {
+                Some(time) => Some(time.as_millis().to_string()),
+                None => ContainerInstanceConfig::parse(instance)
+                    .ok()
+                    .and_then(|config| config.revision),
+            },
             exit_code: None,
         };
         self.runs.insert(
@@ -232,7 +251,7 @@ mod tests {
         ] {
             let dir = TestTempDir::new();
             let mut store = JobRunStore::open(&dir.0);
-            store.record_start("app/job", INSTANCE).unwrap();
+            store.record_start("app/job", INSTANCE, None).unwrap();
             let exit = ContainerExitDetails {
                 cause,
                 stop_requested,
@@ -263,7 +282,7 @@ mod tests {
     fn failed_write_is_reported_once_and_retried() {
         let dir = TestTempDir::new();
         let mut store = JobRunStore::open(&dir.0);
-        store.record_start("app/job", INSTANCE).unwrap();
+        store.record_start("app/job", INSTANCE, None).unwrap();
         // A directory in place of the file makes writes fail, even for root.
         fs::remove_file(&store.path).unwrap();
         fs::create_dir(&store.path).unwrap();
@@ -274,7 +293,7 @@ mod tests {
         );
         assert!(store.save().is_err());
         assert_eq!(store.save(), Ok(()));
-        assert!(store.record_start("app/other", INSTANCE).is_err());
+        assert!(store.record_start("app/other", INSTANCE, None).is_err());
         fs::remove_dir(&store.path).unwrap();
         store.save().unwrap();
         assert_eq!(
@@ -287,7 +306,7 @@ mod tests {
     fn run_without_container_or_exit_record_was_interrupted() {
         let dir = TestTempDir::new();
         JobRunStore::open(&dir.0)
-            .record_start("app/job", INSTANCE)
+            .record_start("app/job", INSTANCE, None)
             .unwrap();
         let (mut store, records) = (JobRunStore::open(&dir.0), ContainerRecordStore::new(&dir.0));
         store.recover(&records, |name| name == "app/job.0");
@@ -304,7 +323,7 @@ mod tests {
         let mut store = JobRunStore::open(&dir.0);
         assert!(
             store
-                .record_start("app/job", INSTANCE)
+                .record_start("app/job", INSTANCE, None)
                 .unwrap_err()
                 .contains(".jobs.json")
         );

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
+use common::application::job_schedule::JobSchedule;
 use common::log_rotation::{LogRotationRule, RotationRulesBySandbox};
 use serde_derive::{Deserialize, Serialize};
 use sys::calendar::UtcDateTime;
@@ -373,6 +374,12 @@ impl ConfigFilesReader<'_> {
         ))?;
         let (container, container_fingerprint, image) = self.read_container_file(sandbox, entry)?;
         policy::ensure_no_violations(policy::check_entry(sandbox, entry, &container))?;
+        if let Some(timer) = &entry.timer {
+            JobSchedule::parse(&timer.schedule, timer.time_zone.as_deref())?;
+            if entry.kind != ConfiguredProcessKind::Job {
+                return Err("only a job can have a timer; add `kind: Job`".into());
+            }
+        }
         let build_instance = |index: u32| -> Result<DesiredContainerInstance, String> {
             let name = ContainerInstanceName::daemon(sandbox_name, process, index);
             let described = describe_instance(sandbox, &container, entry, index, name)?;
@@ -407,6 +414,7 @@ impl ConfigFilesReader<'_> {
             surge_instances,
             keeps_surge: entry.keep_surge && surge > 0,
             restarts_unhealthy: entry.restart_unhealthy,
+            timer: entry.timer.clone(),
             max_unavailable: rolling.then_some(entry.max_unavailable as usize),
             instances,
             ..without_instances(sandbox_name, entry)

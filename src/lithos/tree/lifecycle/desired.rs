@@ -6,6 +6,7 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use common::lithos_config::processes::JobTimerConfig;
 use common::service::{RestartRules, ServiceRestartPolicy};
 use lifecycle::{Backoff, DelayOrigin, LifecycleRules, ReadinessRule};
 use serde_derive::{Deserialize, Serialize};
@@ -198,6 +199,8 @@ pub struct DesiredDaemonConfig {
     /// Whether the entry runs once instead of being restarted.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_job: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub timer: Option<JobTimerConfig>,
     /// The `SANDBOX/PROCESS` keys of the daemons that start before this entry and stop after it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub after: Vec<String>,

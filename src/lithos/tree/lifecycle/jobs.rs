@@ -1,11 +1,13 @@
-//! The lifecycle of jobs. A job starts once for each configuration of its entry and is never restarted.
+//! The lifecycle of jobs. A job starts once for each configuration of its entry, or whenever its timer is due, and
+//! is never restarted.
 //!
-//! A changed entry waits for a run in progress. Only a shutdown, the removal of the entry or a change of its
+//! A changed entry waits for a run in progress. Only a shutdown, a timeout, the removal of the entry or a change of its
 //! kind stops a run. Jobs appear neither in the counters nor in the instance statuses, because a failed job is
 //! not a fault of the node.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use common::lithos_config::processes::JobTimerConfig;
 use lifecycle::Event;
 use sys::time::MonotonicTime;
 
@@ -38,9 +40,35 @@ impl ContainerSupervisionStateMachine {
         slot.is_some_and(|slot| slot.life.is_stopping())
     }
 
-    /// Returns whether the entry `key` is a job that has already started with its current configuration.
+    /// Returns the timer of each job that may run, with its `SANDBOX/PROCESS` key.
+    pub fn job_timers(&self) -> impl Iterator<Item = (&String, &JobTimerConfig)> {
+        let groups = self.groups.iter();
+        groups.filter_map(|(key, group)| Some((key, group.entry()?.timer.as_ref()?)))
+    }
+
+    /// Starts the jobs in `due`, each as soon as its previous run has ended.
+    pub fn set_due_jobs(
+        &mut self,
+        due: BTreeSet<String>,
+        now: MonotonicTime,
+    ) -> Vec<ContainerSupervisorAction> {
+        self.due_jobs.clone_from(&due);
+        Vec::from_iter(due.iter().flat_map(|key| self.reconcile(key, now)))
+    }
+
+    /// Makes the next `tick` stop the run of the job `key`.
+    pub fn stop_job(&mut self, key: &str, now: MonotonicTime) {
+        if let Some(slot) = self.groups.get_mut(key).and_then(|group| group.slots.get_mut(&0)) {
+            slot.stop(now);
+        }
+    }
+
+    /// Returns whether the entry `key` is a job that has no reason to start.
     pub(super) fn is_job_up_to_date(&self, key: &str, group: &DaemonInstanceGroup) -> bool {
         let job = group.entry().filter(|entry| entry.is_job);
+        if job.is_some_and(|job| job.timer.is_some()) {
+            return !self.due_jobs.contains(key);
+        }
         job.and_then(|job| job.instance(0))
             .is_some_and(|job| self.started_jobs.get(key) == Some(&job.json))
     }
@@ -82,6 +110,7 @@ impl ContainerSupervisionStateMachine {
         group.start_due(key, &self.groups, now, actions);
         if let Some(json) = group.slots.get(&0).and_then(SupervisedContainerInstance::json) {
             self.started_jobs.insert(key.to_string(), json.to_string());
+            self.due_jobs.remove(key);
         }
     }
 }
@@ -162,6 +191,43 @@ mod tests {
             action_strings(&lifecycle.handle(NAME, EXITED, at(3))),
             ["clean app/web.0", "start app/web.0 c"]
         );
+    }
+
+    #[test]
+    fn job_with_a_timer_starts_only_when_it_is_due_and_never_overlaps() {
+        let timed = |json: &str| {
+            let timer = JobTimerConfig {
+                schedule: "every 1m".into(),
+                time_zone: None,
+                since: 1,
+                timeout: None,
+            };
+            config_with(Some(ConfigReadResult::Good(DesiredDaemonConfig {
+                is_job: true,
+                timer: Some(timer),
+                ..entry(json, 1)
+            })))
+        };
+        let due = || BTreeSet::from(["app/web".to_string()]);
+        let mut lifecycle = ContainerSupervisionStateMachine::default();
+        assert_eq!(lifecycle.configure(&timed("a"), at(0)), []);
+        assert_eq!(
+            action_strings(&lifecycle.set_due_jobs(due(), at(1))),
+            ["start app/web.0 a"]
+        );
+        lifecycle.handle(NAME, ContainerLifecycleEvent::Started(7), at(1));
+        assert_eq!(lifecycle.set_due_jobs(due(), at(2)), []);
+        lifecycle.stop_job("app/web", at(3));
+        assert_eq!(action_strings(&lifecycle.tick(at(3))), ["stop app/web.0"]);
+        assert_eq!(
+            action_strings(&lifecycle.handle(NAME, EXITED, at(4))),
+            ["clean app/web.0", "start app/web.0 a"]
+        );
+        assert_eq!(
+            action_strings(&lifecycle.handle(NAME, EXITED, at(5))),
+            ["clean app/web.0 for good"]
+        );
+        assert_eq!(lifecycle.configure(&timed("b"), at(6)), []);
     }
 
     #[test]

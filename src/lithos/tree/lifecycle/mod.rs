@@ -26,7 +26,7 @@ mod slot;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 pub use adopted::DiscoveredContainer;
@@ -154,6 +154,9 @@ pub struct ContainerSupervisionStateMachine {
     /// from the recorded runs and the running jobs after `exec`.
     #[serde(skip)]
     started_jobs: BTreeMap<String, String>,
+    /// The jobs whose timer is due.
+    #[serde(skip)]
+    due_jobs: BTreeSet<String>,
     /// The instances that finished under an earlier supervisor, until their entries are configured.
     #[serde(skip)]
     finished_earlier: FinishedInstances,

@@ -65,6 +65,7 @@ pub struct NodeContainerSupervisor {
     freezes: FreezeServer,
     /// The latest run of each job.
     jobs: JobRunStore,
+    next_timer_at: Option<MonotonicTime>,
     finished_instances: FinishedInstanceStore,
     /// Schedules the rotation and reopening of log files.
     logs: LogMaintenanceScheduler,
@@ -151,6 +152,7 @@ impl NodeContainerSupervisor {
             self.dispatch_events(&name, vec![event]);
         }
         self.containers.notify_unrouted(self.publisher.prefix(), now);
+        self.run_job_timers(now);
         let actions = self.lifecycle.tick(MonotonicTime::now());
         self.execute_actions(actions);
         self.log_start_failures();
@@ -242,6 +244,7 @@ impl NodeContainerSupervisor {
             self.lifecycle.deadline(),
             self.config_loader.deadline(),
             self.containers.deadline(),
+            self.next_timer_at,
             self.boot_delay_end,
         ];
         let due = due.into_iter().flatten().min().and_then(|at| {

@@ -134,6 +134,7 @@ pub fn start(options: &TreeOptions) -> Result<NodeContainerSupervisor, FatalStar
         containers: ContainerManager::new(launcher, records, cleaner),
         config_loader: BackgroundConfigLoader::default(),
         boot_delay_end: None,
+        next_timer_at: None,
         removed_entries: Default::default(),
         freezes: FreezeServer::default(),
         jobs: JobRunStore::open(&loaded.master.processes_dir(&loaded.path)),

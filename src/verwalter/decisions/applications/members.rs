@@ -49,6 +49,7 @@ pub fn update(members: &mut Memberships, cluster: &ClusterState, networks: &Valu
             member.id = Some(node.id.clone());
             member.key = Some(tunnel.key.clone());
             member.address = address;
+            member.has_timers = node.applications.has_timers;
         }
         members.insert(host.clone(), member);
     }

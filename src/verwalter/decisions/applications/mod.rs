@@ -121,6 +121,9 @@ impl ApplicationScheduler {
             due_times.extend(result.effects.next_run_at);
             run.publish(name, result, &mut schedule);
         }
+        let unreachable = run.placer.cluster.nodes.values().filter(|node| !node.is_up);
+        let failovers = unreachable.map(|node| node.since + FAILOVER_GRACE_PERIOD);
+        due_times.extend(failovers.filter(|time| *time > run.placer.cluster.now));
         if let Some(time) = due_times.iter().min() {
             schedule[STATE_KEY]["next_run_at"] = json!(time);
         }

@@ -92,8 +92,8 @@ impl StepInput {
     }
 
     pub(super) fn has_unreachable_instances(&self, service: &str) -> bool {
-        let mut roles = self.previous.roles.iter();
-        roles.any(|(host, role)| role.entries.contains_key(service) && self.node_if_up(host).is_none())
+        let mut hosts = self.previous.roles.keys();
+        hosts.any(|host| self.was_placed(host, service) && self.node_if_up(host).is_none())
     }
 
     /// A report that a new leader has not fetched yet is not an outage.

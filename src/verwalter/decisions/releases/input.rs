@@ -85,6 +85,8 @@ pub struct NetworkMembership {
     /// The public WireGuard key.
     pub key: Option<String>,
     pub address: Option<IpAddr>,
+    /// Whether the node's version starts scheduled commands by itself.
+    pub has_timers: bool,
 }
 
 /// The variables of a signed release.
@@ -153,6 +155,36 @@ impl StepInput {
 
     pub(super) fn previous_entry(&self, host: &str, name: &str) -> Option<&ScheduledProcessEntry> {
         self.previous.roles.get(host)?.entries.get(name)
+    }
+
+    /// Unlike `previous_entry`, ignores an instance that has a substitute on another node.
+    pub(super) fn was_placed(&self, host: &str, service: &str) -> bool {
+        self.previous
+            .roles
+            .get(host)
+            .is_some_and(|role| role.daemons.contains_key(service))
+    }
+
+    /// Lists the previous entries of a service, except for one that has a substitute on another node.
+    pub(super) fn placed_entries(&self, service: &str) -> impl Iterator<Item = &ScheduledProcessEntry> {
+        let roles = self.previous.roles.values();
+        roles.filter_map(move |role| role.daemons.get(service).and(role.entries.get(service)))
+    }
+
+    /// An older node can neither run a timer, nor leave it to another node while it is the leader.
+    pub(super) fn have_nodes_timers(&self) -> bool {
+        let mut members = self
+            .members
+            .iter()
+            .filter(|(host, _)| self.nodes.contains_key(*host));
+        members.all(|(_, member)| member.has_timers || member.id.is_none())
+    }
+
+    pub(super) fn unconfirmed_node_error(&self, host: &str) -> String {
+        format!(
+            "{host} is unreachable and may be running it; if it is not, run: verwalter action {} off host={host}",
+            self.name
+        )
     }
 
     pub(super) fn has_action(&self, name: &str, host: &str) -> bool {

@@ -39,6 +39,13 @@ impl ScheduledProcess {
         self.spec.kind == ReleaseProcessKind::Service && self.spec.instances > 0
     }
 
+    /// Returns whether the service has one instance and no port, and does not declare that two may run.
+    pub fn is_single_worker(&self) -> bool {
+        let spec = &self.spec;
+        let is_server = spec.port.is_some() || spec.is_web || spec.drains;
+        spec.instances == 1 && !is_server && !spec.starts_first
+    }
+
     pub fn has_readiness_check(&self) -> bool {
         self.spec.checks.contains_key("readiness")
     }
@@ -105,6 +112,7 @@ impl ScheduledProcess {
             revision: restart.clone().filter(|_| is_daemon),
             recreation: recreation.clone().filter(|_| is_daemon),
             release: None,
+            timer: None,
             memory: *memory,
             environ: environ.clone(),
             secrets: secrets.clone(),

@@ -115,6 +115,9 @@ pub struct NodeApplicationReport {
     pub pending_checks: BTreeMap<String, BTreeMap<String, String>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub wireguard: Option<WireguardEndpoint>,
+    /// Whether the node's version starts scheduled commands by itself.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_timers: bool,
     /// Indexed by application.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub data_directories: BTreeMap<String, DataReport>,

@@ -16,6 +16,7 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use crate::schedule::roles;
 use common::lithos_config::ConfiguredProcessKind;
+use common::lithos_config::processes::JobTimerConfig;
 use common::lithos_config::set_aside::FileProtection;
 use common::lithos_config::sites::SiteConfig;
 use serde_derive::{Deserialize, Serialize};
@@ -111,7 +112,7 @@ pub struct ScheduledProcessEntry {
     pub file_protection: Option<FileProtection>,
     /// Whether two instances must not overlap. It keeps the scheduler from setting `surge`.
     pub stops_first: bool,
-    /// Whether `instances` is 0 only until the predecessors of a single writer have exited.
+    /// Whether `instances` is 0 only until the predecessors of a single writer, worker or timer have exited.
     pub awaits_exits: bool,
     pub revision: Option<String>,
     /// A new value replaces the instances without their files.
@@ -120,6 +121,9 @@ pub struct ScheduledProcessEntry {
     /// The release that defines the entry, for metrics and logs. A change replaces no instance.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub release: Option<String>,
+    /// Set for the runs of a scheduled command.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub timer: Option<JobTimerConfig>,
     pub memory: Option<u64>,
     pub environ: BTreeMap<String, String>,
     pub secrets: BTreeMap<String, String>,
@@ -229,9 +233,6 @@ pub struct NetworkService {
     /// Set while a public service may have instances of two releases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rollout: Option<ServiceRollout>,
-    /// The nodes that may still run a worker whose only instance was replaced. The other nodes refuse its packets.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub fenced_nodes: BTreeSet<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -249,4 +250,7 @@ pub struct ServiceInstancesOnNode {
     pub weight: u32,
     /// The addresses by instance number, including the spare one of a rolling update.
     pub instances: Vec<Ipv4Addr>,
+    /// Whether the instance has failed over, and waits for its node to return.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_replaced: bool,
 }

@@ -47,26 +47,6 @@ fn from_internal(topology: &NetworkTopology) -> impl Iterator<Item = (String, Ap
     })
 }
 
-/// Returns the conditions for the packets of replaced workers. An instance has the same last byte on every node. Its
-/// own node refuses nothing, so that the services there keep working in a network partition.
-fn from_fenced(topology: &NetworkTopology) -> Vec<String> {
-    let mut conditions = Vec::new();
-    for (_, subnet, network) in topology.networks() {
-        for service in network.services.values() {
-            let others = service
-                .fenced_nodes
-                .iter()
-                .filter(|name| *name != topology.node());
-            for member in others.filter_map(|name| topology.member(name)) {
-                let replacements = service.nodes.values().flat_map(|node| &node.instances);
-                let old = replacements.map(|address| subnet.address(member.number, address.octets()[3]));
-                conditions.extend(old.map(|address| format!("ip saddr {address}")));
-            }
-        }
-    }
-    conditions
-}
-
 fn refuse(conditions: impl IntoIterator<Item = String>) -> Vec<String> {
     conditions
         .into_iter()
@@ -79,12 +59,7 @@ pub(super) fn forward_rules(topology: &NetworkTopology) -> Vec<String> {
     // The original destination shows whether a container has used a published port.
     let outbound = from_internal(topology)
         .map(|(condition, subnet)| format!("{condition} ct original ip daddr != {subnet}"));
-    refuse(
-        separated(topology)
-            .into_iter()
-            .chain(outbound)
-            .chain(from_fenced(topology)),
-    )
+    refuse(separated(topology).into_iter().chain(outbound))
 }
 
 /// Returns the first rules of the chain `input`.

@@ -73,7 +73,7 @@ fn routable_rules(topology: &NetworkTopology, avoided_nodes: &BTreeSet<String>) 
                 let responding = service
                     .nodes
                     .iter()
-                    .filter(|(name, _)| !avoided_nodes.contains(*name));
+                    .filter(|(name, node)| !node.is_replaced && !avoided_nodes.contains(*name));
                 let kept = responding.chain(selected_nodes(topology, service, avoided_nodes));
                 let addresses = kept.map(|(_, node)| node.address);
                 allowed.extend(addresses.filter(|address| address.octets()[2] == peer.number));

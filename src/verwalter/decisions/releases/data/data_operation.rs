@@ -20,6 +20,7 @@
 //! A recovery is never automatic. After a boot, an application waits at most 15 seconds for a leader's schedule, so
 //! an old data node that is cut off from the cluster can still accept writes.
 
+use common::metrics::job::JobState;
 use serde_derive::{Deserialize, Serialize};
 use sys::time::UnixTime;
 use verwalter_model::application::data::DataOperationKind::{Move, Recovery, Restore};
@@ -277,10 +278,12 @@ impl DataStep<'_> {
             .iter()
             .all(|(host, role)| match self.input.node_if_up(host) {
                 Some(node) if node.is_applied && node.has_reported => {
-                    node.services.iter().all(|(name, counts)| {
-                        *counts == Default::default()
-                            || role.entries.get(name).is_some_and(|entry| entry.instances > 0)
-                    })
+                    // A timer may have started a run just before the operation began.
+                    node.jobs.values().all(|run| run.state != JobState::Running)
+                        && node.services.iter().all(|(name, counts)| {
+                            *counts == Default::default()
+                                || role.entries.get(name).is_some_and(|entry| entry.instances > 0)
+                        })
                 }
                 node => holder != Some(host) && node.is_none_or(|node| node.errors > 0),
             })

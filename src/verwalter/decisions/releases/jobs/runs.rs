@@ -1,4 +1,4 @@
-//! Runs release jobs and scheduled commands, each at most once.
+//! Runs release jobs at most once, and follows the runs of scheduled commands.
 //!
 //! lithos runs a job whenever its entry appears. The entry is therefore added only after a majority of the nodes
 //! has stored the run, and removed only after a majority has stored its end. No later leader can then start the
@@ -41,6 +41,9 @@ pub struct JobRun {
     pub cleanup: Option<RunCleanup>,
     /// Whether a retry or a new data node has made the result irrelevant.
     pub is_outdated: bool,
+    /// Whether the node has started the run by itself.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_from_timer: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
@@ -75,6 +78,11 @@ impl JobRun {
 
     pub fn is_stopping(&self) -> bool {
         self.stop_reason.is_some() && self.cleanup.is_some()
+    }
+
+    /// lithos stops the run of a paused timer, and starts no other one.
+    pub fn pauses_timer(&self) -> bool {
+        self.is_stopping() || self.is_busy() && !self.is_from_timer
     }
 
     pub fn is_release_job(&self, name: &str) -> bool {
@@ -151,6 +159,7 @@ impl ApplicationView<'_, '_> {
 
 impl JobStep<'_> {
     pub fn observe(&mut self) {
+        self.observe_timers();
         let mut runs = std::mem::take(&mut self.jobs.runs);
         for (name, run) in runs.iter_mut().filter(|(_, run)| run.is_busy()) {
             self.observe_run(name, run);
@@ -172,7 +181,7 @@ impl JobStep<'_> {
     fn observe_run(&mut self, name: &str, run: &mut JobRun) {
         let input = self.input;
         let node = input.node_if_up(&run.node);
-        if node.map_or(input.has_action("off", &run.node), |node| {
+        if node.map_or(self.network.home().is_off(&run.node), |node| {
             node.id != run.machine_id
         }) {
             run.cleanup = None;
@@ -200,8 +209,8 @@ impl JobStep<'_> {
                     // A previous leader may have started a run that was only announced.
                     (run.state, run.missing_since) = (ApplicationJobState::Running, None);
                 }
-                let (application, host) = (&input.name, &run.node);
-                self.effects.error(Some(name), format!("{host} is unreachable and may be running it; if it is not, run: verwalter action {application} off host={host}"));
+                self.effects
+                    .error(Some(name), input.unconfirmed_node_error(&run.node));
             }
         }
     }
@@ -212,6 +221,9 @@ impl JobStep<'_> {
                 JobState::Running => return self.enforce_time_limit(name, run),
                 JobState::Done => ApplicationJobState::Done,
                 JobState::Failed => ApplicationJobState::Failed,
+                JobState::Interrupted if run.is_from_timer && self.has_timed_out(name, run) => {
+                    return self.stop_run(name, run, StopReason::TimedOut);
+                }
                 JobState::Interrupted => ApplicationJobState::Interrupted,
             };
             (run.exit_code, run.cleanup) = (report.exit_code, Some(RunCleanup::Replicating));
@@ -244,17 +256,18 @@ impl JobStep<'_> {
         // The node may have started the run long after the leader did.
         run.since = period_start(run.has_started.then_some(run.since), self.now);
         (run.state, run.missing_since, run.has_started) = (ApplicationJobState::Running, None, true);
-        let limit = self
-            .rollout
-            .release(&run.version)
-            .get(name)
-            .and_then(|job| job.spec.timeout_secs);
-        if limit.is_some_and(|secs| {
-            self.clock
-                .has_elapsed(run.since, Duration::from_secs(secs.into()))
-        }) {
+        if self.has_timed_out(name, run) {
             self.stop_run(name, run, StopReason::TimedOut);
         }
+    }
+
+    fn has_timed_out(&self, name: &str, run: &JobRun) -> bool {
+        let job = self.rollout.release(&run.version).get(name);
+        let limit = job.and_then(|job| job.spec.timeout_secs);
+        limit.is_some_and(|secs| {
+            self.clock
+                .has_elapsed(run.since, Duration::from_secs(secs.into()))
+        })
     }
 
     fn stop_run(&mut self, name: &str, run: &mut JobRun, reason: StopReason) {

@@ -1,19 +1,20 @@
-//! Starts the scheduled commands of the running release.
+//! Follows the timers of the running release's scheduled commands.
+//!
+//! lithos on the home starts the runs, so they need no leader. The leader records the time of the last one, which
+//! lets another node continue the timer. It starts the runs itself only while the cluster has an older node.
 
 use std::time::Duration;
 
-use common::application::job_schedule::JobSchedule;
-use common::application::process::{ReleaseProcess, ReleaseProcessKind};
+use common::application::job_schedule::{JobSchedule, MAX_CLOCK_SKEW};
+use common::application::process::{ReleaseProcess, scheduled_run_name};
+use common::lithos_config::processes::JobTimerConfig;
 use serde_derive::{Deserialize, Serialize};
 use sys::time::UnixTime;
-use verwalter_model::application::status::ApplicationProblemSeverity;
+use verwalter_model::application::status::{ApplicationJobState, ApplicationProblemSeverity};
 
-use super::JobStep;
+use super::{JobRecords, JobRun, JobStep};
 use crate::releases::Changes;
 
-/// If the clock goes back by up to this much, no run is repeated. After a larger jump, the earlier time counts as
-/// wrong, because waiting for it could suspend a command for days.
-const MAX_CLOCK_SKEW: Duration = Duration::from_secs(300);
 /// A run that is late by this much raises an alert.
 const OVERDUE_AFTER: Duration = Duration::from_secs(60);
 
@@ -28,14 +29,68 @@ pub struct CommandTimer {
     pub next_run_at: UnixTime,
 }
 
+impl JobRecords {
+    /// Returns the settings with which a node continues the timer of `name`.
+    pub fn node_timer(&self, name: &str, command: &ReleaseProcess) -> Option<JobTimerConfig> {
+        let timer = self.timers.get(name)?;
+        Some(JobTimerConfig {
+            schedule: timer.schedule.clone(),
+            time_zone: timer.time_zone.clone(),
+            since: timer.handled_until.as_secs(),
+            timeout: command.timeout_secs,
+        })
+    }
+}
+
 impl JobStep<'_> {
+    /// Records the runs that the nodes have started.
+    pub(super) fn observe_timers(&mut self) {
+        for (name, timer) in &mut self.jobs.timers {
+            let entry = scheduled_run_name(name);
+            for (host, role) in &self.input.previous.roles {
+                let Some(scheduled) = role.entries.get(&entry).filter(|entry| entry.timer.is_some()) else {
+                    continue;
+                };
+                let node = self.input.node_if_up(host);
+                let is_reinstalled = node.is_some_and(|node| role.machine_id.as_ref() != Some(&node.id));
+                if is_reinstalled || self.network.home().is_off(host) {
+                    // The node may have started any run before it was lost.
+                    timer.handled_until = self.now;
+                }
+                let Some((node, report)) = node.and_then(|node| Some((node, node.jobs.get(&entry)?))) else {
+                    continue;
+                };
+                let started_at = UnixTime::from_millis(report.revision.parse().unwrap_or_default());
+                let is_known = self
+                    .jobs
+                    .runs
+                    .get(name)
+                    .is_some_and(|run| run.revision == report.revision);
+                if is_known || started_at <= timer.handled_until {
+                    continue;
+                }
+                timer.handled_until = started_at;
+                self.effects.changes.push(format!("{name} starts on {host}"));
+                let run = JobRun {
+                    version: scheduled.release.clone().unwrap_or_default(),
+                    node: host.clone(),
+                    machine_id: node.id.clone(),
+                    entry: entry.clone(),
+                    revision: report.revision.clone(),
+                    state: ApplicationJobState::Running,
+                    since: started_at,
+                    has_started: true,
+                    is_from_timer: true,
+                    ..JobRun::default()
+                };
+                self.jobs.runs.insert(name.clone(), run);
+            }
+        }
+    }
+
     pub(super) fn run_scheduled_commands(&mut self, changes: &mut Changes) {
         let mut previous = std::mem::take(&mut self.jobs.timers);
-        let commands = self
-            .rollout
-            .release(self.state.running())
-            .iter()
-            .filter(|(_, process)| process.spec.kind == ReleaseProcessKind::Command);
+        let commands = self.rollout.scheduled_commands(self.state.running());
         for (name, command) in commands.map(|(name, process)| (name, &process.spec)) {
             let Some(schedule) = command.schedule.clone() else {
                 continue;
@@ -81,7 +136,7 @@ impl JobStep<'_> {
         }
     }
 
-    /// Starts one run for all the times that are due. Fails if that run is overdue.
+    /// One run covers all the times that are due. Fails if that run is overdue.
     fn advance_timer(
         &mut self,
         name: &str,
@@ -105,9 +160,10 @@ impl JobStep<'_> {
                 "the previous run has not ended on {}; to stop it, run `vagga cancel --on {} {name}`",
                 run.node, self.input.name
             )
-        } else if self
-            .view()
-            .request_run(name, command, self.state.running(), changes)
+        } else if !self.input.have_nodes_timers()
+            && self
+                .view()
+                .request_run(name, command, self.state.running(), changes)
         {
             timer.handled_until = self.now;
             return Ok(());

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use common::application::process::{ReleaseProcessKind, UnhealthyAction};
+use common::application::process::{ReleaseProcessKind, UnhealthyAction, scheduled_run_name};
 use common::lithos_config::ConfiguredProcessKind;
 
 use verwalter_model::application::status::ApplicationJobState;
 
 use super::{NetworkStep, isolation};
 use crate::releases::ApplicationView;
-use crate::releases::jobs::RunCleanup;
+use crate::releases::jobs::{JobRun, RunCleanup};
 use crate::releases::output::{NodeRole, PlacedService};
 use crate::releases::process::ScheduledProcess;
 
@@ -75,10 +75,12 @@ impl NetworkStep<'_> {
         let mut roles = BTreeMap::new();
         for host in Vec::from_iter(self.network.connected.keys().cloned()) {
             let daemons = self.network.placements.iter().filter_map(|(name, placement)| {
+                let is_origin = self.network.home.origins.get(name) == Some(&host);
+                let instances = placement.placed.get(&host).copied().or(is_origin.then_some(1))?;
                 Some((
                     name.clone(),
                     PlacedService {
-                        instances: *placement.placed.get(&host)?,
+                        instances,
                         image: None,
                     },
                 ))
@@ -94,12 +96,16 @@ impl NetworkStep<'_> {
                 .runs()
                 .values()
                 .any(|run| run.node == host && run.is_busy());
-            if self.input.node_if_up(&host).is_none() && role.daemons.is_empty() && !has_job {
+            let has_claim = self.network.claims.values().any(|claims| claims.contains(&host));
+            if self.input.node_if_up(&host).is_none() && role.daemons.is_empty() && !has_job && !has_claim {
                 continue;
             }
             let version = role.version.clone().unwrap_or_default();
             self.add_services(&host, &version, &mut role)?;
+            // An origin keeps its entry, but the placer must count only the substitute.
+            role.daemons.retain(|name, _| self.network.is_placed(name, &host));
             self.add_commands(&host, &version, &mut role)?;
+            self.add_timers(&host, &version, &mut role)?;
             self.add_jobs(&host, &mut role)?;
             let stopped = self
                 .rollout
@@ -110,8 +116,10 @@ impl NetworkStep<'_> {
                 .map(|(name, process)| (name.clone(), process.spec.image.clone()))
                 .collect();
             role.data = self.view().data_assignment(&host);
-            role.waits_at_boot =
-                self.data.is_fenced() && self.input.members.len() > 1 && !role.entries.is_empty();
+            // The node may be confirmed as off, and its data or its claims may then move to another one.
+            role.waits_at_boot = (self.data.is_fenced() || has_claim)
+                && self.input.members.len() > 1
+                && !role.entries.is_empty();
             role.machine_id = self
                 .network
                 .connected
@@ -226,6 +234,11 @@ impl NetworkStep<'_> {
                     || is_single_writer && (old.instances > 1 || old.keeps_surge)
                     || old.awaits_exits && !have_exited
             });
+            entry.awaits_exits |= self
+                .network
+                .enabled
+                .get(name)
+                .is_some_and(|hosts| !hosts.contains(host));
             entry.instances = if is_single_writer { 1 } else { daemon.instances };
             if entry.awaits_exits
                 || self.view().is_paused(service)
@@ -271,9 +284,44 @@ impl NetworkStep<'_> {
         Ok(())
     }
 
+    /// A timer that has left stays without an instance until its claim ends, so that lithos reports its last run.
+    fn add_timers(&mut self, host: &str, version: &str, role: &mut NodeRole) -> Result<(), String> {
+        for (name, command) in self.rollout.scheduled_commands(version) {
+            let run_name = scheduled_run_name(name);
+            let has_claim = self
+                .network
+                .claims
+                .get(&run_name)
+                .is_some_and(|claims| claims.contains(host));
+            let Some(timer) = self.jobs.node_timer(name, &command.spec).filter(|_| has_claim) else {
+                continue;
+            };
+            let mut entry = command.entry(name, ConfiguredProcessKind::Job);
+            entry.timer = Some(timer);
+            entry.release = Some(version.into());
+            entry.addresses = self.allocate_addresses(host, &format!("{name}:job"), 1)?;
+            entry.awaits_exits = !self
+                .network
+                .enabled
+                .get(&run_name)
+                .is_some_and(|hosts| hosts.contains(host));
+            if entry.awaits_exits
+                || self.data.is_suspended()
+                || self.view().is_paused(command)
+                || self.jobs.runs().get(name).is_some_and(JobRun::pauses_timer)
+            {
+                entry.instances = 0;
+            }
+            role.entries.insert(run_name, entry);
+        }
+        Ok(())
+    }
+
     fn add_jobs(&mut self, host: &str, role: &mut NodeRole) -> Result<(), String> {
         let runs = self.jobs.runs().iter().filter(|(_, run)| {
-            run.node == host && (run.is_active() || run.cleanup == Some(RunCleanup::Replicating))
+            run.node == host
+                && !run.is_from_timer
+                && (run.is_active() || run.cleanup == Some(RunCleanup::Replicating))
         });
         for (name, run) in Vec::from_iter(runs.map(|(name, run)| (name.clone(), run.clone()))) {
             // lithos would run the job again after any change of its entry.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use common::application::process::are_separated;
 use common::application::replicas::is_replica_name;
-use verwalter_model::application::variables::{ApplicationNetwork, IsolationRule, NetworkService};
+use verwalter_model::application::variables::{ApplicationNetwork, IsolationRule};
 
 use super::{NetworkRecords, NetworkStep};
 use crate::releases::process::{ScheduledProcess, ScheduledRelease};
@@ -74,33 +74,6 @@ impl NetworkStep<'_> {
                 is_internal,
             });
         rules.collect()
-    }
-
-    /// Returns the nodes that were unreachable when they lost the only instance of the worker `name`, until they report
-    /// its exit. An instance that a reachable node hands over keeps its connections while it stops.
-    pub(super) fn fenced_nodes(&self, name: &str, service: &NetworkService) -> BTreeSet<String> {
-        let input = self.input;
-        let running = self.rollout.service(self.state.running(), name);
-        let is_single_worker =
-            running.is_some_and(|worker| worker.spec.instances == 1 && worker.spec.port.is_none());
-        let previous = input
-            .previous
-            .network
-            .as_ref()
-            .and_then(|network| network.services.get(name));
-        let Some(previous) = previous.filter(|_| is_single_worker) else {
-            return BTreeSet::new();
-        };
-        let lost = previous
-            .nodes
-            .keys()
-            .filter(|host| input.node_if_up(host).is_none());
-        let fenced = lost.chain(&previous.fenced_nodes).filter(|host| {
-            input.members.contains_key(*host)
-                && !service.nodes.contains_key(*host)
-                && input.instance_counts(host, name) != Some(Default::default())
-        });
-        fenced.cloned().collect()
     }
 }
 

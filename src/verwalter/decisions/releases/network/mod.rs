@@ -1,18 +1,21 @@
 //! Owns the nodes and addresses of the instances, and builds the roles that run and connect them.
 
 mod addresses;
+mod claims;
 mod entries;
+mod home;
 mod isolation;
 pub mod placement;
 mod replica_updates;
 mod services;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_derive::{Deserialize, Serialize};
 use sys::time::UnixTime;
 use verwalter_model::application::input::ApplicationSettings;
 
+use self::home::HomeRecords;
 use self::placement::{ServicePlacement, ServicePlacer, VacatedNode};
 use self::replica_updates::ReplicaRestart;
 pub use self::services::domain_service;
@@ -39,9 +42,13 @@ pub struct NetworkRecords {
     /// The nodes whose outage has moved instances.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     vacated_nodes: BTreeMap<String, VacatedNode>,
-    /// The services that ran on the data node before its outage, until it has returned.
+    home: HomeRecords,
+    /// The nodes that may be running a single worker or a timer, by entry.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    evacuated_services: BTreeMap<String, bool>,
+    claims: BTreeMap<String, BTreeSet<String>>,
+    /// The claims with which a node may run the entry, once this step has checked them.
+    #[serde(skip)]
+    enabled: BTreeMap<String, BTreeSet<String>>,
     /// Indexed by service.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     replica_restarts: BTreeMap<String, ReplicaRestart>,
@@ -58,6 +65,10 @@ impl NetworkRecords {
 
     pub fn is_connected(&self, host: &str) -> bool {
         self.connected.contains_key(host)
+    }
+
+    pub fn home(&self) -> &HomeRecords {
+        &self.home
     }
 
     /// Returns the records of a removed application, or `None` if no node is left that has its role.
@@ -110,6 +121,7 @@ impl<'a> NetworkStep<'a> {
     }
 
     pub(super) fn observe(&mut self) {
+        self.network.home.observe_confirmations(self.input);
         let (input, connected) = (self.input, &mut self.network.connected);
         for (host, node) in input.nodes.iter().filter(|(_, node)| node.is_up) {
             let member = input.members.get(host);
@@ -137,8 +149,14 @@ impl<'a> NetworkStep<'a> {
 
     pub(super) fn step(&mut self, placer: ServicePlacer<'_>) -> Changes {
         self.network.placements.clear();
+        self.network.enabled.clear();
         self.release_unused_addresses();
         self.observe_replica_restarts();
-        self.place_services(placer)
+        let mut changes = self.place_services(placer);
+        if self.input.have_nodes_timers() {
+            self.claim_timers(&mut changes);
+        }
+        self.release_unused_claims();
+        changes
     }
 }

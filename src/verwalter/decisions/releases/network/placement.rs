@@ -1,7 +1,7 @@
 //! Determines the services that need nodes. The placer chooses the nodes, because applications share them with
 //! the roles of a custom scheduler.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde_derive::{Deserialize, Serialize};
@@ -24,6 +24,7 @@ pub struct PlacementRequest {
     pub service: String,
     pub instances: u32,
     pub once: bool,
+    pub is_single_worker: bool,
     /// Whether every node in `hosts` runs `instances`, which never move.
     pub has_volume: bool,
     /// Whether `hosts` has the replica nodes instead of the data node.
@@ -33,7 +34,7 @@ pub struct PlacementRequest {
     pub hosts: Vec<String>,
     /// Whether running instances may move, so that the nodes get equal shares.
     pub rebalance: bool,
-    /// The data node. With one instance of each service, it keeps serving in a network partition.
+    /// The home, or the node to which an instance returns after its failover.
     pub preferred_host: Option<String>,
 }
 
@@ -74,7 +75,8 @@ impl NetworkStep<'_> {
         } else {
             self.state.running()
         };
-        let data_node = self.data_node_in_use(base);
+        self.choose_home(base);
+        let home = self.network.home.current().cloned();
         let hosts = self.input.usable_hosts().filter(|host| {
             let is_in_use = self
                 .input
@@ -82,14 +84,20 @@ impl NetworkStep<'_> {
                 .roles
                 .get(*host)
                 .is_some_and(|role| *role != NodeRole::default());
-            // The first release has to wait for the data node's images anyway.
-            let is_awaited = self.state.running().is_empty() && data_node.as_ref() == Some(*host);
+            // The first release waits for the home's images, because its instances would not move there later.
+            let is_awaited = self.state.running().is_empty() && home.as_ref() == Some(*host);
             self.network.connected.contains_key(*host)
                 && (is_in_use || is_awaited || self.view().has_images(host, base))
         });
         let hosts = Vec::from_iter(hosts.cloned());
         let has_node_returned = self.track_vacated_nodes(&hosts);
-        let evacuated = self.track_evacuated_services(data_node.as_deref());
+        let can_fill_home = self.is_settled() && home.as_ref().is_some_and(|host| hosts.contains(host));
+        let pending = &mut self.network.home.pending_services;
+        let following = if can_fill_home {
+            std::mem::take(pending)
+        } else {
+            BTreeSet::new()
+        };
         let mut requests = Vec::from_iter(self.wanted_services());
         // Services with volumes reserve their memory first, because no other node can run them.
         requests.sort_by_key(|(_, request)| !request.has_volume);
@@ -97,15 +105,24 @@ impl NetworkStep<'_> {
             if self.view().is_replicated_service(&name) {
                 self.pin_to_replica_nodes(&mut request, &mut changes);
             } else if !request.has_volume {
-                // Moving a single instance would discard what it holds in memory, such as a queue.
-                request.rebalance = has_node_returned && request.instances > 1;
+                let fills_home = following.contains(&name);
+                // Moving a single instance would discard its files, and what it holds in memory, such as a queue.
+                let undoes_outage = has_node_returned && request.instances > 1 && !fills_home;
+                request.rebalance = fills_home || undoes_outage;
                 request.hosts.clone_from(&hosts);
-                // An automatic rebalance only undoes an outage. It also follows the restarts of an upgrade.
-                request.preferred_host = data_node.clone().filter(|host| {
-                    !request.rebalance
-                        || evacuated.contains_key(&name)
-                        || self.input.previous_entry(host, &name).is_some()
-                });
+                let origin = self
+                    .network
+                    .home
+                    .origins
+                    .get(&name)
+                    .filter(|host| hosts.contains(host));
+                // The restarts of an upgrade count as outages too, and must move nothing to the home.
+                let home = home
+                    .as_ref()
+                    .filter(|host| !undoes_outage || self.input.was_placed(host, &name));
+                request.preferred_host = origin.or(home).cloned();
+                self.place_movable(&request, placer, base);
+                continue;
             } else {
                 changes.data.push(DataChange::Claim(name.clone()));
                 let Some(host) = self
@@ -118,30 +135,41 @@ impl NetworkStep<'_> {
                 };
                 self.pin_to_data_node(&mut request, host);
             }
+            self.network.home.origins.remove(&name);
             self.network.placements.insert(name, placer(&request));
         }
         changes
     }
 
-    /// Returns the data node if a service of the release `version` depends on it.
-    fn data_node_in_use(&self, version: &str) -> Option<String> {
-        let mut services = self.rollout.services(version);
-        if !services.any(|(_, service)| service.spec.has_volume && !service.spec.is_replicated) {
-            return None;
+    fn place_movable(&mut self, request: &PlacementRequest, placer: ServicePlacer<'_>, version: &str) {
+        let (input, name) = (self.input, &request.service);
+        let awaited = input.previous.roles.keys().find(|host| {
+            let is_unconfirmed = input.node_if_up(host).is_none() && !self.network.home.is_off(host);
+            request.is_single_worker
+                && is_unconfirmed
+                && input.was_placed(host, name)
+                && input.was_enabled(host, name)
+        });
+        let mut placement = match awaited {
+            Some(host) => ServicePlacement {
+                placed: [(host.clone(), 1)].into(),
+                ..ServicePlacement::default()
+            },
+            None => placer(request),
+        };
+        if request.once {
+            self.network.home.origins.remove(name);
+        } else {
+            self.track_origin(request, &mut placement, version);
         }
-        self.view().data_node().ok().cloned()
+        if request.is_single_worker {
+            self.claim(name, name, placement.placed.keys().cloned().collect());
+        }
+        self.network.placements.insert(name.clone(), placement);
     }
 
-    /// Returns the services that the data node ran before its outage, up to the step in which it takes them back.
-    fn track_evacuated_services(&mut self, data_node: Option<&str>) -> BTreeMap<String, bool> {
-        let evacuated = &mut self.network.evacuated_services;
-        let Some(host) = data_node.filter(|host| self.network.vacated_nodes.contains_key(*host)) else {
-            return std::mem::take(evacuated);
-        };
-        if let Some(role) = self.input.previous.roles.get(host) {
-            evacuated.extend(role.daemons.keys().map(|name| (name.clone(), true)));
-        }
-        evacuated.clone()
+    fn is_settled(&self) -> bool {
+        matches!(self.state.phase(), Phase::Deployed | Phase::Failed { .. })
     }
 
     /// Returns `true` once when a node that lost its instances in an outage is ready to take them back.
@@ -153,7 +181,6 @@ impl NetworkStep<'_> {
                 vacated.insert(host.clone(), VacatedNode::Away);
             }
         }
-        let is_settled = matches!(self.state.phase(), Phase::Deployed | Phase::Failed { .. });
         let mut has_returned = false;
         for (host, node) in vacated
             .into_iter()
@@ -164,7 +191,7 @@ impl NetworkStep<'_> {
                 VacatedNode::Away => VacatedNode::UsableSince(self.now),
                 VacatedNode::UsableSince(since) => VacatedNode::UsableSince(since.min(self.now)),
             };
-            if matches!(node, VacatedNode::UsableSince(since) if self.clock.has_elapsed(since, RETURN_DELAY) && is_settled)
+            if matches!(node, VacatedNode::UsableSince(since) if self.clock.has_elapsed(since, RETURN_DELAY) && self.is_settled())
             {
                 has_returned |= !self.has_every_spread_service(&host);
             } else {
@@ -196,6 +223,7 @@ impl NetworkStep<'_> {
             let request = requests.entry(name.clone()).or_default();
             request.service.clone_from(name);
             request.once |= service.spec.once;
+            request.is_single_worker |= service.is_single_worker();
             // A copy stays on one node, and reserves no memory that production could use.
             request.has_volume |= service.spec.has_volume || self.settings.copy_of.is_some();
             request.instances = if request.once {
@@ -203,6 +231,7 @@ impl NetworkStep<'_> {
             } else {
                 request.instances.max(service.spec.instances)
             };
+            request.is_single_worker &= request.instances == 1 && !request.once;
             request.memory_mib = service
                 .spec
                 .memory

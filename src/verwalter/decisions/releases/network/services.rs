@@ -83,7 +83,6 @@ impl NetworkStep<'_> {
                     stops_first: false,
                     nodes: BTreeMap::new(),
                     rollout: None,
-                    fenced_nodes: Default::default(),
                 });
                 service.port = process.spec.port;
                 service.stops_first |= process.spec.stops_first;
@@ -99,7 +98,6 @@ impl NetworkStep<'_> {
                 .filter_map(|role| role.entries.get(name))
                 .any(|entry| entry.stops_first);
             service.nodes = self.route_service(name, roles, &draining)?;
-            service.fenced_nodes = self.fenced_nodes(name, service);
             if !service.stops_first && domains.values().any(|public| public == name) {
                 service.rollout = self.service_rollout(name, service);
             }
@@ -236,6 +234,7 @@ impl NetworkStep<'_> {
                 address: self.allocate_addresses(host, &format!("{name}:forward"), 1)?[0],
                 weight: ready.min(serving).unwrap_or_default(),
                 instances: entry.addresses.clone(),
+                is_replaced: !role.daemons.contains_key(name),
             };
             nodes.insert(host.clone(), node);
         }

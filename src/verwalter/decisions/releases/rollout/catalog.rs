@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use common::application::process::ReleaseProcessKind;
+
 use super::{ReleaseState, RolloutRecords, RolloutStep};
 use crate::releases::output::NodeRole;
 use crate::releases::process::{ScheduledProcess, ScheduledRelease, VariableSets};
@@ -56,6 +58,16 @@ impl RolloutRecords {
         self.release(version)
             .values()
             .flat_map(|process| process.spec.base_image.iter().chain([&process.spec.image]))
+    }
+
+    pub fn scheduled_commands(
+        &self,
+        version: &str,
+    ) -> impl Iterator<Item = (&String, &ScheduledProcess)> + use<'_> {
+        let processes = self.release(version).iter();
+        processes.filter(|(_, process)| {
+            process.spec.kind == ReleaseProcessKind::Command && process.spec.schedule.is_some()
+        })
     }
 
     /// Returns the services that start or restart when a node changes from one release to another.

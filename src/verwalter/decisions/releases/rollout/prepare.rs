@@ -270,12 +270,7 @@ impl RolloutStep<'_> {
         if is_broken && self.rollout.early_services.contains_key(name) {
             walk.unhealthy_service = Some(name.into());
         }
-        let mut entries = self
-            .input
-            .previous
-            .roles
-            .values()
-            .filter_map(|role| role.entries.get(name));
+        let mut entries = self.input.placed_entries(name);
         let has_old_instances =
             is_outdated && entries.any(|entry| entry.image != service.spec.image || entry.awaits_exits);
         let is_ready = counts.ready > 0 && !has_old_instances;

@@ -65,12 +65,7 @@ impl RolloutStep<'_> {
         waiting.retain(|name| {
             let old = self.rollout.service(running, name);
             let defining = old.and_then(|old| old.kept_from.as_ref()).unwrap_or(running);
-            let mut entries = self
-                .input
-                .previous
-                .roles
-                .values()
-                .filter_map(|role| role.entries.get(name));
+            let mut entries = self.input.placed_entries(name);
             entries.all(|entry| entry.release.as_ref() == Some(defining))
                 && !self.rollout.starts_early(name)
                 && !self.awaited_services(&rollout.to, name, &changed).is_empty()

@@ -115,8 +115,9 @@ impl SimulatedCluster {
     /// Returns a cluster without a release, whose data node is b. Each step takes one second.
     pub fn new() -> SimulatedCluster {
         let members = HOSTS.iter().zip(1..);
-        let members =
-            BTreeMap::from_iter(members.map(|(host, number)| (host, json!({"number": number, "id": host}))));
+        let members = BTreeMap::from_iter(
+            members.map(|(host, number)| (host, json!({"number": number, "id": host, "has_timers": true}))),
+        );
         let settings = json!({"network": "10.201.0.0/16", "bridge": "app-201", "data": "b", "domains": {"shop.test": ""}});
         let midnight = 20_000 * 86_400_000u64;
         let input = json!({"name": "shop", "now": midnight, "settings": settings, "members": members});
@@ -331,6 +332,7 @@ impl SimulatedCluster {
         let started = self.nodes[index].apply(
             role.map_or(&BTreeMap::new(), |role| &role.entries),
             &self.conditions,
+            self.input.now,
         );
         for name in started {
             self.starts.push(format!("{name} on {}", HOSTS[index]));

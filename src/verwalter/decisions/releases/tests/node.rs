@@ -10,6 +10,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use common::application::job_schedule::{JobSchedule, MAX_CLOCK_SKEW};
 use common::lithos_config::ConfiguredProcessKind;
 use common::metrics::job::JobState;
 use sys::time::UnixTime;
@@ -181,9 +182,12 @@ impl SimulatedNode {
         &mut self,
         entries: &BTreeMap<String, ScheduledProcessEntry>,
         conditions: &Conditions,
+        now: UnixTime,
     ) -> Vec<String> {
-        self.jobs
-            .retain(|name, job| entries.get(name) == Some(&job.entry));
+        self.jobs.retain(|name, job| {
+            let entry = entries.get(name);
+            entry.is_some_and(|entry| *entry == job.entry || entry.timer.is_some())
+        });
         self.services.retain(|name, service| {
             if entries.contains_key(name) {
                 return true;
@@ -201,10 +205,46 @@ impl SimulatedNode {
                 .entry(name.to_string())
                 .or_default()
                 .apply(entry, conditions),
+            ConfiguredProcessKind::Job if entry.timer.is_some() => {
+                self.run_timer(name, entry, conditions, now)
+            }
             ConfiguredProcessKind::Job => self.run_job(name, entry, conditions),
             ConfiguredProcessKind::Command => false,
         });
         started.map(|(name, _)| name.clone()).collect()
+    }
+
+    fn run_timer(
+        &mut self,
+        name: &str,
+        entry: &ScheduledProcessEntry,
+        conditions: &Conditions,
+        now: UnixTime,
+    ) -> bool {
+        let timer = entry.timer.as_ref().unwrap();
+        let mut since = UnixTime::from_secs(timer.since);
+        if let Some(job) = self.jobs.get_mut(name) {
+            let start = UnixTime::from_millis(job.entry.revision.as_ref().unwrap().parse().unwrap());
+            if start <= now + MAX_CLOCK_SKEW {
+                since = since.max(start);
+            }
+            if job.state == JobState::Running && entry.instances == 0 {
+                job.state = JobState::Interrupted;
+            } else if job.state == JobState::Running {
+                let started = job.entry.clone();
+                return self.run_job(name, &started, conditions);
+            }
+        }
+        let schedule = JobSchedule::parse(&timer.schedule, timer.time_zone.as_deref()).unwrap();
+        if entry.instances == 0 || schedule.next_after(since) > now {
+            return false;
+        }
+        self.jobs.remove(name);
+        let run = ScheduledProcessEntry {
+            revision: Some(now.as_millis().to_string()),
+            ..entry.clone()
+        };
+        self.run_job(name, &run, conditions)
     }
 
     fn run_job(&mut self, name: &str, entry: &ScheduledProcessEntry, conditions: &Conditions) -> bool {

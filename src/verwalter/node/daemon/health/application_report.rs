@@ -71,6 +71,7 @@ impl ApplicationReportCollector {
             services: Some(services.collect()),
             pending_checks: checks.filter(|(_, checks)| !checks.is_empty()).collect(),
             wireguard,
+            has_timers: true,
             ..NodeApplicationReport::default()
         }
     }

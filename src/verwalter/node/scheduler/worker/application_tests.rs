@@ -131,14 +131,14 @@ impl Cluster {
     fn report(&self, host: &str) -> Value {
         let mut report = json!({
             "hostname": host, "id": format!("id-{host}"), "alive": true, "applied": true, "errors": 0, "role_errors": {},
-            "instances": {}, "since": 0, "schedule": {"hash": "new"}, "services": {}, "jobs": {},
+            "instances": {}, "since": 0, "schedule": {"hash": "new"}, "services": {}, "jobs": {}, "has_timers": true,
             "wireguard": {"key": format!("key-{host}"), "address": format!("192.0.2.{}", host.as_bytes()[0])},
         });
         for (application, role) in fields(&self.schedule["nodes"][host]["roles"]) {
             for (name, entry) in fields(&role["entries"]) {
                 if entry["kind"] == "Daemon" {
                     report["services"][application][name] = json!({"ready": entry["instances"]});
-                } else if entry["kind"] == "Job" {
+                } else if entry["kind"] == "Job" && entry["timer"].is_null() {
                     report["jobs"][application][name] =
                         json!({"revision": entry["revision"], "state": "done", "since": self.now});
                 }
@@ -455,32 +455,54 @@ fn a_reinstalled_data_node_needs_a_confirmation() {
 }
 
 #[test]
-fn a_partition_moves_a_single_service_but_not_a_once_service() {
-    for once in [false, true] {
-        let mut cluster = Cluster::running(BUILT_IN, json!({"worker": {"once": once}}));
+fn a_partition_moves_a_single_worker_only_if_it_starts_first() {
+    for setting in ["starts_first", "stops_first", "once"] {
+        let mut cluster = Cluster::running(BUILT_IN, json!({"worker": {setting: true}}));
         let hosts = cluster.schedule["roles"]["shop"]["hosts"].clone();
         cluster.disconnect("b");
         cluster.run(6);
         assert_eq!(
             cluster.instances("a", "worker") + cluster.instances("c", "worker"),
-            u64::from(!once)
+            u64::from(setting == "starts_first")
         );
         cluster.overrides = json!({});
-        cluster.run(4);
+        cluster.run(6);
+        assert_eq!(cluster.placement("worker"), [0, 1, 0]);
         assert_eq!(cluster.weights("worker").values().sum::<u64>(), 1);
         assert_eq!(cluster.schedule["roles"]["shop"]["hosts"], hosts);
     }
 }
 
 #[test]
-fn the_data_node_runs_every_service_and_gets_a_spread_one_back_after_an_outage() {
+fn a_schedule_without_a_home_moves_no_instance() {
+    let mut cluster = Cluster::running(BUILT_IN, json!({"web": {"instances": 1}}));
+    cluster.act(json!({"action": "drain", "host": "b"}));
+    cluster.run(10);
+    cluster.act(json!({"action": "drain", "host": "b", "undo": true}));
+    let before = ["web", "worker"].map(|service| cluster.placement(service));
+    let state = cluster.schedule["application_state"]["applications"]["shop"]
+        .as_object_mut()
+        .unwrap();
+    assert!(state.remove("home").is_some() && state.remove("claims").is_some());
+    for _ in 0..5 {
+        cluster.run_after(30, 1);
+        assert_eq!(
+            ["web", "worker"].map(|service| cluster.placement(service)),
+            before
+        );
+    }
+}
+
+#[test]
+fn the_data_node_runs_every_service_also_after_an_outage() {
     let mut cluster = Cluster::running(BUILT_IN, json!({"web": {"instances": 2}}));
     assert_eq!(cluster.on_data_node(), [1, 1]);
     cluster.act(json!({"action": "balance"}));
     cluster.run(5);
     assert_eq!(cluster.on_data_node(), [1, 1]);
     cluster.interrupt("b", 10);
-    assert_eq!(cluster.on_data_node(), [1, 0]);
+    assert_eq!(cluster.on_data_node(), [1, 1]);
+    assert_eq!(cluster.placement("web").iter().sum::<u64>(), 2);
 }
 
 #[test]
@@ -496,16 +518,16 @@ fn running_instances_move_to_the_data_node_only_on_request() {
     }
     assert_eq!(cluster.on_data_node(), [0, 0]);
     cluster.act(json!({"action": "balance"}));
-    cluster.run_without_failed_requests(5);
+    cluster.run_without_failed_requests(8);
     assert_eq!(cluster.on_data_node(), [1, 1]);
 }
 
 #[test]
-fn the_data_node_is_preferred_only_with_a_volume_and_free_memory() {
+fn the_home_is_preferred_only_with_free_memory() {
     for (database, expected) in [
         (json!({"memory": 256 << 20}), 1),
         (json!({"memory": 768 << 20}), 0),
-        (json!({"has_volume": false}), 0),
+        (json!({"has_volume": false}), 1),
     ] {
         let mut cluster = Cluster::new(BUILT_IN);
         cluster.overrides["b"] = json!({"memory": 1024});

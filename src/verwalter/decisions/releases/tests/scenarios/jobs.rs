@@ -24,7 +24,10 @@ fn the_first_deployment_starts_the_database_then_the_job_then_the_rest() {
         "migrate starts on a\nmigrate succeeded on a"
     );
     assert_eq!(cluster.entry_names("a"), ["report", "web", "worker"]);
-    assert_eq!(cluster.entry_names("b"), ["db", "dump", "report", "web"]);
+    assert_eq!(
+        cluster.entry_names("b"),
+        ["db", "dump", "report", "report-scheduled", "web"]
+    );
     assert_eq!(cluster.problems(), "");
     let schedule = json!(cluster.output().schedule);
     cluster.wait(2);
@@ -140,7 +143,7 @@ fn a_long_job_survives_a_leader_change_and_a_newer_job_waits_for_it() {
 fn release_jobs_run_one_at_a_time_but_beside_a_scheduled_command() {
     let mut cluster = running(shop(1).image("report", "report.hangs"));
     cluster.skip(DAY);
-    cluster.wait_for_start("report-scheduled on a");
+    cluster.wait_for_start("report-scheduled on b");
     cluster.conditions.job_steps = 10;
     cluster.upload(shop(2).with("seed", json!({"kind": "job", "image": "seed"})));
     cluster.wait_for_start("migrate on a");
@@ -336,7 +339,10 @@ fn a_stopped_service_keeps_its_address_and_starts_before_the_next_migration() {
     let hosts = cluster.hosts_file();
     cluster.deploy(shop(1).marked(json!({"restart_of": "v1", "stopped_services": ["db"]})));
     assert_eq!(cluster.hosts_file(), hosts);
-    assert_eq!(cluster.entry_names("b"), ["dump", "report", "web"]);
+    assert_eq!(
+        cluster.entry_names("b"),
+        ["dump", "report", "report-scheduled", "web"]
+    );
     assert_eq!(cluster.take_starts(), "");
     assert_eq!(cluster.deploy(shop(2)), Deployed);
     assert_contains(cluster.take_starts(), "db on b, migrate on a");

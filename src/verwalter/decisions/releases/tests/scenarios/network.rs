@@ -271,33 +271,3 @@ fn isolation_starts_after_its_rollout_and_outlasts_a_failed_release() {
     cluster.wait(30);
     assert_eq!(refused_connections(&cluster), ISOLATED);
 }
-
-#[test]
-fn a_replaced_worker_is_fenced_until_its_node_reports_the_exit() {
-    let fenced = |cluster: &SimulatedCluster, name: &str| {
-        Vec::from_iter(cluster.network().services[name].fenced_nodes.clone())
-    };
-    let mut cluster = running(shop(1));
-    let host = host_of(&cluster, "worker");
-    cluster.elect(if host == "a" { 1 } else { 0 });
-    cluster.node(host).is_isolated = true;
-    cluster.wait(20);
-    assert_eq!(fenced(&cluster, "worker"), [host]);
-    assert!(fenced(&cluster, "web").is_empty() && fenced(&cluster, "db").is_empty());
-    cluster.report_counts(host, "worker", counts(0, 0, 1, 0));
-    cluster.reconnect_nodes();
-    cluster.wait(20);
-    assert_eq!(fenced(&cluster, "worker"), [host]);
-    cluster.distortion = None;
-    cluster.wait(2);
-    assert!(fenced(&cluster, "worker").is_empty());
-
-    let mut cluster = running(shop(1));
-    let host = host_of(&cluster, "worker");
-    cluster.node(host).is_drained = true;
-    for _ in 0..20 {
-        cluster.wait(1);
-        assert!(fenced(&cluster, "worker").is_empty());
-    }
-    assert!(!cluster.entry_names(host).contains(&"worker"));
-}

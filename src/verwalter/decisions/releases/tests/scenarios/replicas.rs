@@ -79,6 +79,7 @@ impl Cluster {
                     .unwrap_or_default()
                     .entries,
                 &self.conditions,
+                input.now,
             );
         }
         self.problems = format!("{:?}", output.effects.problems);

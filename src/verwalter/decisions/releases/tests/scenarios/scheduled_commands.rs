@@ -16,22 +16,24 @@ fn a_scheduled_command_runs_once_and_its_failure_stays_until_a_success() {
     cluster.skip(3 * DAY);
     cluster.elect(index_of("b"));
     cluster.wait(6);
-    assert_eq!(cluster.take_starts(), "report-scheduled on a");
+    assert_eq!(cluster.take_starts(), "report-scheduled on b");
     assert_contains(
         cluster.problems(),
-        "Warning report: the scheduled job report failed on a with exit code 3",
+        "Warning report: the scheduled job report failed on b with exit code 3",
     );
     cluster.end_crashes();
     cluster.skip(DAY);
-    cluster.wait(2);
+    cluster.wait(1);
     assert_contains(cluster.problems(), "report failed");
     cluster.wait(3);
     assert_eq!(cluster.problems(), "");
 }
 
 #[test]
-fn a_run_is_announced_at_its_time_and_a_small_clock_skew_does_not_repeat_it() {
+fn the_leader_starts_the_runs_until_all_nodes_have_timers_and_none_is_repeated() {
     let mut cluster = running(shop(1));
+    cluster.input.members.get_mut("c").unwrap().has_timers = false;
+    cluster.wait(3);
     cluster.skip(cluster.next_step_in() - 1);
     assert!(!cluster.status.jobs["report"].is_active());
     cluster.wait(1);
@@ -39,8 +41,12 @@ fn a_run_is_announced_at_its_time_and_a_small_clock_skew_does_not_repeat_it() {
     assert_eq!(cluster.next_step_in(), DAY);
     cluster.wait(5);
     cluster.input.now = cluster.input.now - Duration::from_secs(20);
+    cluster.wait(5);
+    cluster.input.members.get_mut("c").unwrap().has_timers = true;
     cluster.wait(30);
     assert_eq!(cluster.take_starts(), "report-scheduled on a");
+    cluster.skip(DAY);
+    assert_eq!(cluster.take_starts(), "report-scheduled on b");
 }
 
 #[test]
@@ -64,13 +70,13 @@ fn an_overdue_run_is_reported_and_its_predecessor_can_be_cancelled() {
     cluster.skip(DAY);
     assert_contains(
         cluster.problems(),
-        "overdue, because the previous run has not ended on a",
+        "overdue, because the previous run has not ended on b",
     );
     cluster.deploy(release.marked(json!({"restart_of": "v1", "cancel_job": "report"})));
-    assert_contains(cluster.problems(), "report was cancelled on a");
+    assert_contains(cluster.problems(), "report was cancelled on b");
     assert_eq!(
         cluster.take_starts(),
-        "report-scheduled on a, report-scheduled on a"
+        "report-scheduled on b, report-scheduled on b"
     );
 }
 
