@@ -9,6 +9,9 @@ services:
     user: app
     hostname: backend
     ulimits: {nofile: {soft: 2000, hard: 3000}, core: 0}
+    group_add: [4000]
+    tmpfs: ["/scratch:mode=770,uid=1234,gid=33"]
+    configs: [{source: script, mode: 0755}, {source: token, target: /run/secrets/token, uid: "1234", mode: 0400}]
   numeric: {<<: *app, user: "4321:8765", volumes: ["public:/public:ro"]}
   confined:
     <<: *app
@@ -27,6 +30,7 @@ services:
     restart: "no"
     volumes: ["public:/public", "./site:/site:ro"]
 volumes: {public: }
+configs: {script: {content: "#!/bin/sh\necho ran"}, token: {content: token}}
 END
 cat >app/Dockerfile <<'END'
 FROM busybox
@@ -56,7 +60,9 @@ step compose import
 step compose up -d
 for service in root member numeric confined; do await yes inside "$service" 'cat /tmp/started'; done
 for service in root member numeric; do observe "identity of $service" inside "$service" 'cat /tmp/identity'; done
-observe 'groups of exec' inside member 'cat /media'
+observe 'groups of exec' inside member 'cat /media; grep Groups /proc/self/status | xargs'
+expect '770 1234:33 755 0:0 400 1234:0 ran token' \
+    inside member 'echo $(stat -c "%a %u:%g" /scratch /script /run/secrets/token) $(/script) $(cat /run/secrets/token)'
 observe 'groups of a one-off command' compose run -T member cat /media
 # The variables that name a CA bundle depend on the certificates of the host.
 differs vagga 'Additional variables' 's/.*/CANTAL_PATH & TERM VAGGA_COMMAND VAGGA_SUBCOMMAND/' \

@@ -164,7 +164,7 @@ YAML
     lacks "$(container_file web)" /healthy
     for file in "$RECORD"/*/*.yaml; do lithos_check --check-container "$file"; done
 
-    released '[p[name]["image"] for name in ("api", "web", "run-web", "seed")]' '["proxy+api", "proxy+web", "proxy+web", "proxy+seed"]'
+    released '[p[name]["image"] for name in ("api", "web", "run-web", "seed")]' '["proxy+api", "web", "web", "proxy+seed"]'
 
     # The running container files keep their alias, and the nodes get the new one.
     activate
