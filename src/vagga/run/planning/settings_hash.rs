@@ -54,6 +54,10 @@ impl SettingsHash {
             take(&mut info.image_source),
             groups,
             take(&mut info.privileges.file_permissions),
+            Vec::from_iter(
+                info.volumes
+                    .extract_if(.., |_, volume| volume.is_host_time_zone()),
+            ),
         );
         SettingsHash {
             text: format!("{}+{}", digest(&(info, container)), digest(&later_settings)),
