@@ -11,7 +11,7 @@ services:
     ulimits: {nofile: {soft: 2000, hard: 3000}, core: 0}
     group_add: [4000]
     tmpfs: ["/scratch:mode=770,uid=1234,gid=33"]
-    configs: [{source: script, mode: 0755}, {source: token, target: /run/secrets/token, uid: "1234", mode: 0400}]
+    configs: [{source: script, mode: 0755}, {source: token, target: /run/secrets/token, uid: "1234", gid: "1234", mode: 0400}]
   numeric: {<<: *app, user: "4321:8765", volumes: ["public:/public:ro"]}
   confined:
     <<: *app
@@ -61,7 +61,7 @@ step compose up -d
 for service in root member numeric confined; do await yes inside "$service" 'cat /tmp/started'; done
 for service in root member numeric; do observe "identity of $service" inside "$service" 'cat /tmp/identity'; done
 observe 'groups of exec' inside member 'cat /media; grep Groups /proc/self/status | xargs'
-expect '770 1234:33 755 0:0 400 1234:0 ran token' \
+expect '770 1234:33 755 0:0 400 1234:1234 ran token' \
     inside member 'echo $(stat -c "%a %u:%g" /scratch /script /run/secrets/token) $(/script) $(cat /run/secrets/token)'
 observe 'groups of a one-off command' compose run -T member cat /media
 # The variables that name a CA bundle depend on the certificates of the host.

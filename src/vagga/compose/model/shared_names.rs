@@ -26,6 +26,8 @@ impl SpecReader<'_> {
         let reachable = BTreeSet::from_iter(reachable.map(|other| other.name.as_str()));
         // The services that have each name, and whether Compose resolves the name to them for this client.
         let mut owners = BTreeMap::<&str, BTreeMap<&str, bool>>::new();
+        // The client's networks on which each alias exists. Docker uses only one of them.
+        let mut alias_networks = BTreeMap::<&str, BTreeSet<&str>>::new();
         let mut add = |name, owner, is_visible: bool| {
             *owners.entry(name).or_default().entry(owner).or_default() |=
                 is_visible && reachable.contains(owner);
@@ -44,6 +46,10 @@ impl SpecReader<'_> {
                     .filter_map(ComposeYamlNode::text)
                 {
                     add(alias, other.name.as_str(), is_shared);
+                    alias_networks
+                        .entry(alias)
+                        .or_default()
+                        .extend(is_shared.then_some(key.as_str()));
                 }
             }
             let links = item.get_list("links").into_iter();
@@ -58,7 +64,8 @@ impl SpecReader<'_> {
                     .filter(|(_, is_visible)| !**is_visible)
                     .map(|(owner, _)| *owner),
             );
-            if name.is_empty() || wrong.is_empty() || wrong.len() == services.len() {
+            let is_split = services.len() > 1 && alias_networks.get(name).is_some_and(|keys| keys.len() > 1);
+            if name.is_empty() || wrong.is_empty() && !is_split || wrong.len() == services.len() {
                 continue;
             }
             let setting = RefusedSetting {
@@ -69,7 +76,7 @@ impl SpecReader<'_> {
                 fix: "Give each service its own alias, or use the names of the services.",
                 is_harmful: true,
             };
-            if wrong.iter().any(|owner| reachable.contains(owner)) {
+            if is_split || wrong.iter().any(|owner| reachable.contains(owner)) {
                 self.differences.refuse(setting);
             } else if services.get(name) != Some(&true) {
                 // In production, a service's own name takes precedence over an alias.
@@ -97,6 +104,12 @@ mod tests {
                 "networks: {b: {aliases: [db]}}",
                 "networks: [b]",
                 ["", "aliases=db!"],
+            ),
+            (
+                "networks: {a: {aliases: [db]}}",
+                "networks: {b: {aliases: [db]}}",
+                "networks: [a, b]",
+                ["aliases=db", "aliases=db!"],
             ),
             (
                 "networks: {a: {aliases: [test]}}",
