@@ -198,6 +198,7 @@ fn check_node_config(options: &CheckOptions, report: &mut ConfigCheckReport) {
         None
     });
     let mut claims = SandboxAddressLogClaims::default();
+    let mut is_release_step = false;
     for file in &files {
         report.is_lenient = !is_selected(&file.name);
         match config::read::<SandboxConfig>(&file.path) {
@@ -205,6 +206,7 @@ fn check_node_config(options: &CheckOptions, report: &mut ConfigCheckReport) {
             Ok(sandbox) => {
                 let installed = master.processes_file(&file.name, &sandbox, &path);
                 let alternate = alternates.get(&file.name);
+                is_release_step = only.is_some() && alternate.is_some() && sandbox.application.is_some();
                 let checker = SandboxChecker {
                     sandbox_name: &file.name,
                     master: &master,
@@ -221,7 +223,8 @@ fn check_node_config(options: &CheckOptions, report: &mut ConfigCheckReport) {
             }
         }
     }
-    if report.errors == 0 {
+    // verwalter has planned the order of an application's starts, and the preview examines every container of the host.
+    if report.errors == 0 && !is_release_step {
         warn_about_blocked_starts(&path, &alternates, only, report);
     }
 }
@@ -423,8 +426,15 @@ impl SandboxChecker<'_> {
         for violations in policy::check_entry(self.sandbox, check_entry, &container) {
             report.error(format!("{location}: {violations}"));
         }
+        // Each step of an application's release is a switch, which leaves most containers as they are.
+        let first_instance = |entry| ContainerInstanceConfig::from_entry(entry, 0);
+        let is_installed = self
+            .replaced
+            .get(process)
+            .is_some_and(|old| old.instances > 0 && first_instance(old) == first_instance(check_entry));
+        let is_unchanged = is_installed && self.sandbox.application.is_some();
         // The trial start is the slowest check, and cannot find a conflict with the selected sandbox.
-        if report.seen_errors.len() == before && !report.is_lenient {
+        if report.seen_errors.len() == before && !report.is_lenient && !is_unchanged {
             let faults = self.dry_run_start(process, check_entry, container);
             faults.into_iter().for_each(|fault| match fault {
                 ContainerSetupProblem::Error(reason) => report.error(format!("{location}: {reason}")),

@@ -57,13 +57,16 @@ fn run(options: SwitchOptions) -> Result<i32, String> {
     // Read the file only once, so that the validated bytes are installed even if the file changes meanwhile.
     let (bytes, mode) = read_content_and_mode(&options.new_config)?;
     let master: LithosMasterConfig = config::read(&master_path).map_err(|problems| problems.to_string())?;
+    let mut is_application = false;
     let (target, processes) = if removal::is_requested(name, &master, &master_path, &bytes) {
         (
             removal::clear_processes(name, &master, &master_path)?,
             ProcessesFileConfig::new(),
         )
     } else {
-        let target = master.processes_file(name, &load_sandbox(name, &master, &master_path)?, &master_path);
+        let sandbox = load_sandbox(name, &master, &master_path)?;
+        is_application = sandbox.application.is_some();
+        let target = master.processes_file(name, &sandbox, &master_path);
         let processes = validate_and_replace(name, &master_path, &target, &bytes, mode)?;
         (target, processes)
     };
@@ -88,7 +91,10 @@ fn run(options: SwitchOptions) -> Result<i32, String> {
     Ok(match find_supervisor(&master) {
         Ok(Some((pid, tree))) => match reload(name, &master, (pid, &tree), options.verbose) {
             Ok(begun) => {
-                warn_about_edited_files(name, &master_path);
+                // The images of an application are named after their content.
+                if !is_application {
+                    warn_about_edited_files(name, &master_path);
+                }
                 arrival.map_or(0, |waiter| waiter.wait(&tree, begun))
             }
             Err(reason) => report_not_applied(&reason),
