@@ -21,6 +21,7 @@ use serde_json::{Map, Value};
 use sys::calendar::UtcDateTime;
 use sys::time::UnixTime;
 
+use super::json_text::JsonText;
 use super::release::Release;
 use super::revisions::ConfigRevisions;
 use super::sandbox::SandboxIdMaps;
@@ -144,6 +145,7 @@ pub struct SignedReleaseManifest {
     verified_key: OnceCell<Ed25519PublicKey>,
     /// The result of [`SignedReleaseManifest::restricted_variables`], which every status report also needs.
     restricted_variables: OnceCell<Vec<String>>,
+    variables_text: OnceCell<JsonText>,
     processes: Option<ReleaseProcesses>,
 }
 
@@ -165,6 +167,7 @@ impl SignedReleaseManifest {
             manifest,
             verified_key: OnceCell::new(),
             restricted_variables: OnceCell::new(),
+            variables_text: OnceCell::new(),
         })
     }
 
@@ -211,6 +214,7 @@ impl SignedReleaseManifest {
             manifest,
             verified_key: OnceCell::new(),
             restricted_variables: OnceCell::new(),
+            variables_text: OnceCell::new(),
         })
     }
 
@@ -258,6 +262,11 @@ impl SignedReleaseManifest {
                 .collect()
         };
         self.restricted_variables.get_or_init(find)
+    }
+
+    pub fn variables_text(&self) -> &JsonText {
+        self.variables_text
+            .get_or_init(|| JsonText::new(&self.manifest.variables))
     }
 
     /// Returns whether the variable `name` was validated by its type.

@@ -26,7 +26,6 @@ use serde_json::{Map, Value};
 use sys::time::UnixTime;
 use verwalter_model::application::input::NodeApplicationReport;
 use verwalter_model::distribution::ipc::{DeployedReleaseCatalog, VariablesByRelease};
-use verwalter_model::distribution::json_text::JsonText;
 use verwalter_model::facts::NodeZoneAndCapacity;
 use verwalter_model::instances::roles::NodeRoleHealthFields;
 use verwalter_model::schedule::order::sort_newest_first;
@@ -155,22 +154,21 @@ struct ReachableNodeCounts {
     unanswered: usize,
 }
 
-/// A part of the application metadata after the deployed versions have been added. Those are parsed one at a time,
-/// during serialization.
-#[derive(Serialize)]
-#[serde(untagged)]
-enum MergedMetadata<'a> {
-    FromFiles(&'a Value),
-    Deployed(&'a JsonText),
-    Application(BTreeMap<&'a String, MergedMetadata<'a>>),
+/// The fields of a JSON object, each as JSON text.
+type TextFields<'a> = BTreeMap<&'a String, Cow<'a, str>>;
+
+fn text_fields(object: &Map<String, Value>) -> TextFields<'_> {
+    let fields = object.iter();
+    fields
+        .map(|(key, value)| (key, canonical::to_json(value).into()))
+        .collect()
 }
 
-fn metadata_from_files(object: &Map<String, Value>) -> BTreeMap<&String, MergedMetadata<'_>> {
-    BTreeMap::from_iter(
-        object
-            .iter()
-            .map(|(key, value)| (key, MergedMetadata::FromFiles(value))),
-    )
+fn join_fields(fields: &TextFields<'_>) -> String {
+    let fields = fields
+        .iter()
+        .map(|(key, text)| format!("{}:{text}", canonical::to_json(key)));
+    format!("{{{}}}", Vec::from_iter(fields).join(","))
 }
 
 fn is_zero(number: &usize) -> bool {
@@ -228,22 +226,20 @@ impl SchedulerClusterSnapshot {
         let (false, Some(Ok(files))) = (self.versions.is_empty(), values.next()) else {
             return runtime.into();
         };
-        let mut tree = metadata_from_files(&files);
+        let mut tree = text_fields(&files);
         for (application, versions) in &self.versions {
             let mut merged = match files.get(application) {
                 None => BTreeMap::new(),
-                Some(Value::Object(existing_versions)) => metadata_from_files(existing_versions),
+                Some(Value::Object(existing_versions)) => text_fields(existing_versions),
                 Some(_) => continue,
             };
             for (version, variables) in versions {
-                merged
-                    .entry(version)
-                    .or_insert(MergedMetadata::Deployed(variables));
+                merged.entry(version).or_insert(variables.as_str().into());
             }
-            tree.insert(application, MergedMetadata::Application(merged));
+            tree.insert(application, join_fields(&merged).into());
         }
         let rest = runtime.get(values.byte_offset()..).unwrap_or_default();
-        (canonical::to_json(&tree) + rest).into()
+        (join_fields(&tree) + rest).into()
     }
 }
 
@@ -330,8 +326,8 @@ pub(super) mod tests {
     fn deployed_versions_merge_into_metadata_without_overriding_it() {
         let mut state = state();
         let versions = json!({"v1": {"image": "shop.1"}, "v2": {"image": "shop.2"}});
-        state.versions =
-            serde_json::from_value(json!({"shop": versions, "new": versions, "text": versions})).unwrap();
+        let texts = json!({"v1": versions["v1"].to_string(), "v2": versions["v2"].to_string()});
+        state.versions = serde_json::from_value(json!({"shop": texts, "new": texts, "text": texts})).unwrap();
         state.images = BTreeMap::from([("shop.1".into(), BTreeMap::from([("alpha".into(), 0.5)]))]);
         let text = state.to_json(
             &BTreeMap::new(),

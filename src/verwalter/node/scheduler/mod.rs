@@ -73,7 +73,7 @@ use verwalter_model::application::status::{
     has_application_state, has_change_in_progress, next_command_time,
 };
 use verwalter_model::error_subject::FailingDaemonComponent;
-use verwalter_model::schedule::ClusterSchedule;
+use verwalter_model::schedule::{ClusterSchedule, ScheduleIdentityStamp};
 
 use self::actions::{RejectedOperatorAction, SchedulerActionQueue};
 use self::frame::{SchedulerWorkerMessage, SchedulerWorkerMessageKind};
@@ -540,7 +540,14 @@ impl SchedulerRunner {
         now: MonotonicTime,
         frame: &SchedulerWorkerMessage,
     ) -> Option<SchedulerEvent> {
-        let report: SchedulerRunReport = match serde_json::from_str(&frame.text) {
+        const START: &str = r#"{"schedule":"#;
+        // Many runs repeat the previous schedule, which need not be parsed and hashed again.
+        let repeated = self.status.schedule.clone().and_then(|previous| {
+            let rest = frame.text.strip_prefix(START)?.strip_prefix(previous.text())?;
+            Some((format!("{START}{{}}{rest}"), previous))
+        });
+        let text = repeated.as_ref().map_or(&frame.text, |(text, _)| text);
+        let report: SchedulerRunReport = match serde_json::from_str(text) {
             Ok(report) => report,
             Err(e) => {
                 return self.handle_run_failure(
@@ -562,10 +569,15 @@ impl SchedulerRunner {
         self.status.failing_since = None;
         self.status.stats.last_duration = now.duration_since(run.started_at);
         self.status.set_error(FailingDaemonComponent::Scheduler, None);
-        let schedule = ClusterSchedule::new(data, run.timestamp, run.origin);
-        let hash = &schedule.stamp().hash;
-        let changed = *hash != self.status.hash;
-        self.status.hash.clone_from(hash);
+        let changed = repeated.is_none();
+        let schedule = match repeated {
+            Some((_, previous)) => previous.restamped(ScheduleIdentityStamp {
+                timestamp: run.timestamp,
+                ..previous.stamp().clone()
+            }),
+            None => Rc::new(ClusterSchedule::new(data, run.timestamp, run.origin)),
+        };
+        self.status.schedule = Some(Rc::clone(&schedule));
         let run_again = self.actions.record_success(&run.submitted_actions);
         let has_newer_input = self.timing.run_at().is_some();
         self.timing.record_success(now, changed);
@@ -589,7 +601,7 @@ impl SchedulerRunner {
             .map(|id| (id, responses_by_id.remove(&id.to_string())));
         Some(SchedulerEvent::Scheduled {
             responses: responses.collect(),
-            schedule: Rc::new(schedule),
+            schedule,
         })
     }
 

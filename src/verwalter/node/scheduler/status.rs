@@ -1,9 +1,11 @@
 //! The status of the scheduler, as reported by the HTTP API.
 
 use std::collections::BTreeMap;
+use std::rc::Rc;
 
 use sys::time::MonotonicTime;
 use verwalter_model::error_subject::FailingDaemonComponent;
+use verwalter_model::schedule::ClusterSchedule;
 
 use super::SchedulerRunStats;
 
@@ -14,7 +16,7 @@ pub struct SchedulerDiagnostics {
     pub runtime: String,
     pub input: Option<String>,
     pub log: String,
-    pub hash: String,
+    pub schedule: Option<Rc<ClusterSchedule>>,
     pub stats: SchedulerRunStats,
     pub failing_since: Option<MonotonicTime>,
 }

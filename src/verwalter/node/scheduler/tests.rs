@@ -457,7 +457,17 @@ fn equal_states_give_equal_schedules_in_every_process() {
     for padding in ["", "x", &"x".repeat(100_000)] {
         let mut daemon = SchedulerTestDaemon::with_env(main, &[("PADDING", padding)]);
         daemon.next_schedule();
-        hashes.push(daemon.scheduler.status.hash.clone());
+        hashes.push(
+            daemon
+                .scheduler
+                .status
+                .schedule
+                .as_ref()
+                .unwrap()
+                .stamp()
+                .hash
+                .clone(),
+        );
     }
     assert!(hashes.windows(2).all(|pair| pair[0] == pair[1]), "{hashes:?}");
 }

@@ -87,6 +87,9 @@ const RETAINED_HEAP_BYTES: i32 = 16 << 20;
 /// Time without image transfers after which caches are dropped and free memory is returned to the kernel.
 const IDLE_TRIM_DELAY: Duration = Duration::from_secs(3);
 
+/// Minimum interval between the ticks that status requests cause. A tick examines all applications.
+const STATUS_TICK_INTERVAL: Duration = Duration::from_millis(500);
+
 /// The state of the distribution process.
 pub struct ImageDistributionProcess {
     pub settings: ImageDistributionSettings,
@@ -133,6 +136,7 @@ pub struct ImageDistributionProcess {
     /// determines it has changed.
     pub needs_reconcile: bool,
     last_report: Option<ImageDistributionReport>,
+    last_tick_at: MonotonicTime,
 }
 
 /// Runs the distribution process until the verwalter daemon exits. Returns the exit code.
@@ -237,6 +241,7 @@ impl ImageDistributionProcess {
             receive_limiter: TransferRateLimiter::default(),
             needs_reconcile: true,
             last_report: None,
+            last_tick_at: MonotonicTime::ZERO,
         })
     }
 
@@ -331,7 +336,7 @@ impl ImageDistributionProcess {
         }
     }
 
-    /// Processes completed responses and incoming requests. Returns whether there were any.
+    /// Processes completed responses and incoming requests. Returns whether they need a tick.
     fn handle_http_events(&mut self, events: &EpollEventBuffer, now: ClockReading) -> bool {
         let mut has_handled = false;
         self.client.process_events(events);
@@ -347,7 +352,10 @@ impl ImageDistributionProcess {
         while let Some((id, event)) = self.server.next_event() {
             if let http::HttpServerEvent::Request(request) = event {
                 routes::handle_request(self, id, &request, now);
-                has_handled = true;
+                let is_status = ["/v1/follow/", "/v1/job_output/"]
+                    .iter()
+                    .any(|route| request.path.starts_with(route));
+                has_handled |= !is_status || now.monotonic >= self.last_tick_at + STATUS_TICK_INTERVAL;
             }
         }
         has_handled
@@ -391,6 +399,7 @@ impl ImageDistributionProcess {
     ///
     /// Returns the time at which it must be called again.
     fn tick(&mut self, now: ClockReading) -> Option<MonotonicTime> {
+        self.last_tick_at = now.monotonic;
         // This precedes the installation of a configuration, which may add a revoked key again.
         if self.revoked_keys.merge(
             self.exchange

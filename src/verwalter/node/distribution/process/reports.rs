@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use cluster::ClockReading;
 use common::application::process::PROCESSES_VARIABLE;
 use common::image::architecture::HOST_ARCHITECTURE;
-use serde_json::{Map, Value};
 use verwalter_model::application::sites::whole_domains;
 use verwalter_model::application::status::ApplicationStatus;
 use verwalter_model::distribution::accept::DeployAcceptanceRules;
@@ -292,18 +291,29 @@ fn scheduled_applications(
 fn scheduler_variables(
     release: &SignedReleaseManifest,
     by_owner: bool,
+    is_application: bool,
     warnings: &mut Vec<String>,
-) -> Map<String, Value> {
+) -> JsonText {
     let rejected = release.restricted_variables();
-    if rejected.is_empty() || by_owner {
-        return release.manifest.variables.clone();
+    let is_permitted = rejected.is_empty() || by_owner;
+    // The built-in scheduler relies on the validation that only format 2 has.
+    let is_unvalidated = is_application && release.processes().is_none();
+    if is_permitted && !is_unvalidated {
+        return release.variables_text().clone();
     }
-    warnings.push(format!(
-        "ignoring the variables {rejected:?} of release {}, because only an owner's key may set them; to \
-         apply them, deploy again with an owner's key",
-        release.name()
-    ));
-    release_variables::permitted_variables(release)
+    let mut variables = release.manifest.variables.clone();
+    if !is_permitted {
+        warnings.push(format!(
+            "ignoring the variables {rejected:?} of release {}, because only an owner's key may set them; to \
+             apply them, deploy again with an owner's key",
+            release.name()
+        ));
+        variables = release_variables::permitted_variables(release);
+    }
+    if is_unvalidated {
+        variables.remove(PROCESSES_VARIABLE);
+    }
+    JsonText::new(&variables)
 }
 
 /// Adds the usable releases of `application` to `report`. A release is included if each of its images is
@@ -351,13 +361,9 @@ fn add_release(
     if release.processes().is_some() && !is_application && !by_owner {
         return;
     }
-    let mut variables = scheduler_variables(release, by_owner, &mut report.restricted_releases);
-    if is_application && release.processes().is_none() {
-        // The built-in scheduler relies on the validation that only format 2 has.
-        variables.remove(PROCESSES_VARIABLE);
-    }
+    let variables = scheduler_variables(release, by_owner, is_application, &mut report.restricted_releases);
     let versions = report.versions.entry(application.clone()).or_default();
-    versions.insert(version.clone(), JsonText::new(&variables.into()));
+    versions.insert(version.clone(), variables);
     let info = DeployedReleaseSummary {
         image: release.image().name.clone(),
         sequence,
