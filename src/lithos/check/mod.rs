@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use common::cli::output::{print, print_stderr};
+use common::config::document::read_limited;
 use common::daemon::syslog;
 use sys::calendar::UtcDateTime;
 use sys::cgroup::CgroupManager;
@@ -178,9 +179,14 @@ fn check_node_config(options: &CheckOptions, report: &mut ConfigCheckReport) {
         let bridge_of = |path: &Path| Some(config::read::<SandboxConfig>(path).ok()?.bridged_network?.bridge);
         let bridge = bridge_of(&selected.path);
         let stem = only.and_then(|name| name.split('.').next());
-        files.retain(|file| {
-            file.name.split('.').next() == stem || bridge.is_some() && bridge_of(&file.path) == bridge
-        });
+        let shares_bridge = |path: &Path| {
+            // Searching the text is much faster than parsing it.
+            let is_named = |name: &String| {
+                read_limited(path).is_ok_and(|text| String::from_utf8_lossy(&text).contains(name))
+            };
+            bridge.as_ref().is_some_and(is_named) && bridge_of(path) == bridge
+        };
+        files.retain(|file| file.name.split('.').next() == stem || shares_bridge(&file.path));
     }
     // Check the sandbox that the user selected last. A conflict between two sandboxes is reported for the one
     // that is checked second, so this order attributes conflicts to the selected sandbox.
