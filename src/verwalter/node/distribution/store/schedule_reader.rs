@@ -10,6 +10,8 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use flate2::read::GzDecoder;
+use serde::de::DeserializeOwned;
+use serde_derive::Deserialize;
 use serde_json::Value;
 use verwalter_model::distribution::ipc::{RoleImagesAndHealth, collect_image_names};
 
@@ -25,6 +27,20 @@ pub struct ScheduledImageNameReader {
     /// Modification time of the schedule file when `roles` was computed.
     modified_at: Option<SystemTime>,
     roles: BTreeMap<String, Vec<RoleImagesAndHealth>>,
+}
+
+/// A schedule file without the scheduler's own state, which is most of it.
+#[derive(Default, Deserialize)]
+struct ScheduledRoles {
+    data: RoleSections,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct RoleSections {
+    nodes: Value,
+    roles: Value,
+    vars: Value,
 }
 
 impl ScheduledImageNameReader {
@@ -43,7 +59,8 @@ impl ScheduledImageNameReader {
         let modified_at = modification_time(&self.file);
         if modified_at != self.modified_at {
             self.modified_at = modified_at;
-            self.roles = roles_by_node(&read_schedule(&self.file).unwrap_or_default()["data"]);
+            let schedule: ScheduledRoles = read_schedule(&self.file).unwrap_or_default();
+            self.roles = roles_by_node(&schedule.data);
         }
         &self.roles
     }
@@ -77,7 +94,7 @@ fn modification_time(path: &Path) -> Option<SystemTime> {
     fs::metadata(path).ok()?.modified().ok()
 }
 
-fn read_schedule(path: &Path) -> io::Result<Value> {
+fn read_schedule<T: DeserializeOwned>(path: &Path) -> io::Result<T> {
     Ok(if path.extension().is_some_and(|end| end == "gz") {
         serde_json::from_reader(BufReader::new(GzDecoder::new(File::open(path)?)))?
     } else {
@@ -85,16 +102,16 @@ fn read_schedule(path: &Path) -> io::Result<Value> {
     })
 }
 
-fn roles_by_node(data: &Value) -> BTreeMap<String, Vec<RoleImagesAndHealth>> {
+fn roles_by_node(data: &RoleSections) -> BTreeMap<String, Vec<RoleImagesAndHealth>> {
     let node_roles = |node: &Value| {
         let roles = node["roles"].as_object().into_iter().flatten();
         let roles = roles.map(|(name, node_variables)| {
-            let sources = [node_variables, &node["vars"], &data["roles"][name], &data["vars"]];
+            let sources = [node_variables, &node["vars"], &data.roles[name], &data.vars];
             RoleImagesAndHealth::from_variables(sources.into_iter().filter_map(Value::as_object))
         });
         roles.filter(|role| !role.images.is_empty()).collect()
     };
-    let nodes = data["nodes"].as_object().into_iter().flatten();
+    let nodes = data.nodes.as_object().into_iter().flatten();
     nodes
         .map(|(name, node)| (name.clone(), node_roles(node)))
         .collect()

@@ -380,10 +380,17 @@ fn respond(
             Ok(text) => channel.send(SchedulerWorkerMessageKind::Result, &text),
             Err(reason) => channel.send(SchedulerWorkerMessageKind::Failed, &reason),
         },
-        _ => channel.send(
-            SchedulerWorkerMessageKind::Result,
-            &canonical::to_json(&SchedulerRunReport::from(outcome)),
-        ),
+        _ => {
+            let mut report = SchedulerRunReport::from(outcome);
+            let mut text = canonical::to_json(&report);
+            if matches!(loaded_scheduler, LoadedScheduler::Builtin(_))
+                && let Err(reason) = outcome::check_schedule_size(&text)
+            {
+                (report.schedule, report.error) = (None, Some(reason));
+                text = canonical::to_json(&report);
+            }
+            channel.send(SchedulerWorkerMessageKind::Result, &text)
+        }
     }
 }
 

@@ -58,8 +58,7 @@ pub fn parse_input(text: &str) -> Result<Value, String> {
     })
 }
 
-/// Checks that `value` is a JSON object within the size limits for schedules. The other nodes would reject a
-/// larger schedule.
+/// Checks that `value` is a JSON object within the size limits for schedules.
 pub fn validate_schedule(value: Value) -> Result<Map<String, Value>, String> {
     let Value::Object(schedule) = value else {
         return Err(
@@ -68,7 +67,12 @@ pub fn validate_schedule(value: Value) -> Result<Map<String, Value>, String> {
                 .into(),
         );
     };
-    let text = canonical::to_json(&schedule);
+    check_schedule_size(&canonical::to_json(&schedule))?;
+    Ok(schedule)
+}
+
+/// Checks that the JSON `text` is within the size limits for schedules. The other nodes would reject a larger schedule.
+pub fn check_schedule_size(text: &str) -> Result<(), String> {
     let (size, count) = (text.len(), count_json_values(text.as_bytes()));
     if size > MAX_SCHEDULE_BYTES - ENVELOPE_RESERVE {
         let limit = MAX_SCHEDULE_BYTES >> 20;
@@ -86,7 +90,7 @@ pub fn validate_schedule(value: Value) -> Result<Map<String, Value>, String> {
             MAX_SCHEDULE_VALUES - ENVELOPE_RESERVE
         ));
     }
-    Ok(schedule)
+    Ok(())
 }
 
 /// Converts `value` to action responses and checks their size. Any value other than an object means that
