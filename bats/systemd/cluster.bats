@@ -174,6 +174,7 @@ upgrade_node() {
 # bats test_tags=long
 @test "systemd restarts a killed Caddy and a frozen lithos, and the containers keep running" {
     containers=$(instances '[a-z]+')
+    on alpha systemctl reload lithos
     restarts=$(on gamma systemctl show --value --property NRestarts lithos)
     on gamma systemctl kill --kill-whom main --signal STOP lithos
     on gamma systemctl kill --kill-whom main --signal KILL caddy
