@@ -351,8 +351,8 @@ impl ContainerSpec {
         {
             // A hook's own value takes precedence.
             let is_inherited =
-                |(name, _): &(String, String)| hook.process.variable(name) == self.process.variable(name);
-            let inherited = variables.iter().cloned().filter(is_inherited).collect();
+                |(name, _): &&(String, String)| hook.process.variable(name) == self.process.variable(name);
+            let inherited = variables.iter().filter(is_inherited).cloned().collect();
             hook.process.set_environment(inherited);
         }
         self.process.set_environment(variables);

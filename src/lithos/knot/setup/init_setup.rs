@@ -168,7 +168,7 @@ impl ContainerInitSetup {
     /// Drops the privileges of the container's init process.
     fn drop_privileges(&mut self) -> io::Result<()> {
         let with_context = |context: &str, e: io::Error| io::Error::new(e.kind(), format!("{context}: {e}"));
-        capability::limit_bounding_set(self.init.process.capabilities).map_err(|e| {
+        capability::limit_bounding_set(self.init.bounding_set()).map_err(|e| {
             with_context(
                 "cannot limit the capability bounding set (lithos needs CAP_SETPCAP)",
                 e,

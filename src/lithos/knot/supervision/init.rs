@@ -88,18 +88,22 @@ type SpawnServiceFn = fn(
 ) -> io::Result<ChildProcess>;
 
 impl ContainerInitProcess {
-    /// Returns the capabilities that init keeps: those of the service and its hooks, and those needed to signal the service and
+    /// Returns the capabilities of the service and its hooks. A hook can run as root beside a service that does not.
+    pub fn bounding_set(&self) -> CapabilitySet {
+        let ProcessSupervisionSpec {
+            post_start, pre_stop, ..
+        } = &self.supervision;
+        let hooks = post_start
+            .iter()
+            .chain(pre_stop)
+            .map(|hook| hook.process.capabilities);
+        hooks.fold(self.process.capabilities, CapabilitySet::union)
+    }
+
+    /// Returns the capabilities that init keeps: the bounding set, and those needed to signal the service and
     /// to switch to its user.
     pub fn capabilities(&self) -> CapabilitySet {
-        let hooks = self
-            .supervision
-            .post_start
-            .iter()
-            .chain(&self.supervision.pre_stop);
-        hooks
-            .fold(self.process.capabilities, |all, hook| {
-                all.union(hook.process.capabilities)
-            })
+        self.bounding_set()
             .union(CapabilitySet::KILL)
             .union(CapabilitySet::SETUID)
             .union(CapabilitySet::SETGID)
@@ -177,7 +181,7 @@ impl ContainerInitProcess {
     /// Returns the service's stdout and stderr, or `None` for an inherited stream.
     pub(super) fn output_fds(&self) -> [Option<BorrowedFd<'_>>; 2] {
         let relayed = self.relay.as_ref().map(ServiceOutputRelay::outputs);
-        [0, 1].map(|n| Some(relayed?[n]).filter(|_| !self.inherits_output[n]))
+        [0, 1].map(|n| (!self.inherits_output[n]).then_some(relayed?[n]))
     }
 
     /// Returns `true` if the container runs in a terminal, whose Ctrl-C must reach the service.
