@@ -41,6 +41,8 @@ pub enum StatusErrorKind {
     NoLeader,
     /// A problem in the schedule, such as instances that fit on no node.
     Scheduling,
+    /// A single worker or a scheduled job waits for an unreachable node. The text names the command that moves it.
+    AwaitsNode,
     /// An automatic rollback that no successful release has followed. It is not an error in the status.
     RolledBack,
     /// The same from a follower. It raises no alert, but keeps the alert of a former leader from resolving.

@@ -72,6 +72,8 @@ pub const RULE_NAMES: [&str; 21] = [
 
 const VERWALTER_LABELS: [(&str, &str); 1] = [("program", "verwalter")];
 const MINUTE: Duration = Duration::from_secs(60);
+/// Covers a restart of verwalter on the node.
+const AWAITED_NODE_DELAY: Duration = Duration::from_secs(10);
 const GIB: u64 = 1 << 30;
 /// Thresholds for the low disk space alert, as `(severity, percent, bytes)`. Free space must be below both
 /// the percentage and the byte count, because 10% of a large disk is still plenty.
@@ -483,7 +485,7 @@ pub(super) fn verwalter_error_alert(error: &ReportedStatusError) -> MonitoringAl
         StatusErrorKind::UnknownPages => (REQUEST_PATH_BROKEN, Warning),
         StatusErrorKind::ApplicationFailing => (APPLICATION_FAILING, Critical),
         StatusErrorKind::Backup => (BACKUP_FAILED, Critical),
-        StatusErrorKind::Scheduling => (SCHEDULING_PROBLEM, Warning),
+        StatusErrorKind::Scheduling | StatusErrorKind::AwaitsNode => (SCHEDULING_PROBLEM, Warning),
         StatusErrorKind::NoLeader | StatusErrorKind::NodeUnreachable => (VERWALTER_ERROR, Critical),
         StatusErrorKind::SlowPage => (SLOW_PAGES, Warning),
         StatusErrorKind::NodeHasErrors | StatusErrorKind::States | StatusErrorKind::Other => {
@@ -503,6 +505,13 @@ pub(super) fn verwalter_error_alert(error: &ReportedStatusError) -> MonitoringAl
         StatusErrorKind::RequestPath | StatusErrorKind::UnknownPages => {
             let text = format!("{} {}", error.node.as_deref().unwrap_or("this node"), error.text);
             return built_in_alert(rule, &key, severity, 1.0, (0, 1), text);
+        }
+        StatusErrorKind::AwaitsNode => {
+            let text = format!("{}: {}", error.subject, error.text);
+            return MonitoringAlert {
+                fire_after: AWAITED_NODE_DELAY,
+                ..built_in_alert(rule, &key, severity, 1.0, (0, 0), text)
+            };
         }
         StatusErrorKind::ApplicationFailing => format!("{}: {}", error.subject, error.text),
         StatusErrorKind::NodeUnreachable => format!("verwalter on {} is unreachable", error.subject),

@@ -82,6 +82,8 @@ pub struct StepEffects {
     pub next_run_at: Option<UnixTime>,
     /// The reason for a delay. It completes "The release is waiting for".
     pub(super) waiting_for: Option<String>,
+    /// The processes that wait for an unreachable node.
+    pub(super) awaiting_node: BTreeSet<String>,
 }
 
 #[derive(Debug, Clone, PartialEq)]

@@ -113,6 +113,7 @@ impl ScheduledProcess {
             recreation: recreation.clone().filter(|_| is_daemon),
             release: None,
             timer: None,
+            after: Vec::new(),
             memory: *memory,
             environ: environ.clone(),
             secrets: secrets.clone(),

@@ -94,6 +94,9 @@ pub struct ApplicationStatus {
     /// The services of the release that runs or is being rolled out.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub services: BTreeMap<String, ServiceHealth>,
+    /// The single workers and scheduled commands that wait for an unreachable node.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub awaiting_node: BTreeSet<String>,
     /// Set while failing requests count against the release.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub request_watch: Option<RequestWatch>,

@@ -124,6 +124,9 @@ pub struct ScheduledProcessEntry {
     /// Set for the runs of a scheduled command.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub timer: Option<JobTimerConfig>,
+    /// The entries of the same node that must be ready before this one starts.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub after: Vec<String>,
     pub memory: Option<u64>,
     pub environ: BTreeMap<String, String>,
     pub secrets: BTreeMap<String, String>,

@@ -60,6 +60,7 @@ impl NetworkStep<'_> {
             for host in claims.iter().filter(|host| input.node_if_up(host).is_none()) {
                 self.effects
                     .error(Some(process), input.unconfirmed_node_error(host));
+                self.effects.awaiting_node.insert(process.into());
             }
         }
         records.enabled.insert(entry.into(), enabled);

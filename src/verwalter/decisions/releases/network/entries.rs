@@ -298,6 +298,12 @@ impl NetworkStep<'_> {
             };
             let mut entry = command.entry(name, ConfiguredProcessKind::Job);
             entry.timer = Some(timer);
+            // The run that replaces the missed ones is due at the boot.
+            let stores = role.entries.iter().filter(|(name, other)| {
+                let is_running = other.kind == ConfiguredProcessKind::Daemon && other.instances > 0;
+                is_running && self.view().is_data_store(self.rollout.release(version), name)
+            });
+            entry.after = stores.map(|(name, _)| name.clone()).collect();
             entry.release = Some(version.into());
             entry.addresses = self.allocate_addresses(host, &format!("{name}:job"), 1)?;
             entry.awaits_exits = !self

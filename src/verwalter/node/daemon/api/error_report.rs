@@ -138,6 +138,15 @@ impl VerwalterDaemon {
             let mut problems = schedule.into_iter().flat_map(roles::problems);
             subject == "schedule" || problems.any(|(name, _)| name == subject)
         };
+        let awaits_node = |subject: &str| {
+            subject
+                .split_once('/')
+                .zip(schedule)
+                .is_some_and(|((application, process), schedule)| {
+                    let status = ApplicationStatus::all(schedule).remove(application);
+                    status.is_some_and(|status| status.awaiting_node.contains(process))
+                })
+        };
         let rollback_kind = if reports_cluster_errors {
             StatusErrorKind::RolledBack
         } else {
@@ -181,6 +190,7 @@ impl VerwalterDaemon {
                 _ if subject == "leader" => StatusErrorKind::NoLeader,
                 _ if subject.starts_with(APPLICATION_SUBJECT_PREFIX) => StatusErrorKind::ApplicationFailing,
                 _ if subject.ends_with(BACKUP_SUBJECT) => StatusErrorKind::Backup,
+                _ if awaits_node(&subject) => StatusErrorKind::AwaitsNode,
                 _ if is_scheduling_problem(&subject) => StatusErrorKind::Scheduling,
                 _ => StatusErrorKind::Other,
             };
