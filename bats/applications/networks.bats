@@ -86,23 +86,22 @@ YAML
     run -7 reaches "$worker" "http://$gateway:7001"
 }
 
-@test "the other nodes refuse a worker that was replaced while its node was unreachable" {
-    local old node web database
+@test "a single worker waits for a node whose daemon has stopped, and the status names the command that moves it" {
+    local old node web
     move_off_data_node worker
     old=$(instances worker)
     node=${old%:*}
-    web=$(instances web | grep -m 1 "^$node:")
-    database=http://$(address_of db):5432
-    reaches "$old" "$database"
+    web=$(instances web | grep -vc "^$node:")
     signal_unit "$node" STOP verwalter
-    within 60 has_instances 2 worker
-    within 30 not reaches "$old" "$database"
-    reaches "$(instances worker | grep -vx "$old")" "$database"
-    reaches "$web" "$database"
-    https "$node" https://shop.example.com/version
+    has_failed_over() { [ "$(instances web | grep -vc "^$node:")" -gt "$web" ]; }
+    within 60 has_failed_over
+    within 30 prints "worker: .*verwalter action shop off host=$node" on gamma verwalter status
+    list_alerts() { for name in $NODES; do on "$name" cantal alerts || true; done; }
+    within 40 prints "worker: .*verwalter action shop off host=$node" list_alerts
+    [ "$(instances worker)" = "$old" ]
     signal_unit "$node" CONT verwalter
-    within 60 has_instances 1 worker
-    within 60 not grep -q fenced_nodes "$CLUSTER/gamma/lib/verwalter/network.json"
+    within 60 has_instances 3 web
+    [ "$(instances worker)" = "$old" ]
 }
 
 @test "a drain loses no request, and never moves the database" {

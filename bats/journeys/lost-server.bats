@@ -80,16 +80,42 @@ PY
     done
 }
 
-@test "the services of a dead node move to the others, which keep serving" {
+@test "the rebooted home runs the site, its worker and its cron job while the other two servers are off" {
+    local reports
+    echo 'schedule: {report: every 1m}' >>shop.deploy.yaml
+    shop deploy
+    within 30 on gamma grep -q timer: /etc/lithos/processes/shop.yaml
+    machine_kill alpha beta gamma
+    reports=$(rows reports | wc -l)
+    server_boot gamma
+    within 90 serves one
+    within 30 https gamma https://shop.example.com/cgi-bin/cache --max-time 2
+    within 30 has_instances 1 worker
+    has_new_report() { [ "$(rows reports | wc -l)" -gt "$reports" ]; }
+    within 90 has_new_report
+    not leader gamma
+
+    server_boot alpha beta
+    within 90 prints '^report .*gamma' shop ps
+    sed -i /^schedule:/d shop.deploy.yaml
+    within 90 has_instances 3 web
+    shop deploy
+}
+
+@test "the services of a dead node move to the others, except for its single worker, and the cache returns" {
     move_off_data_node cache
     dead_node=$(node_of cache)
+    workers=$(instances worker | grep -v "^$dead_node:" || true)
     survivors=$(instances 'db|web' | grep -v "^$dead_node:")
     machine_kill "$dead_node"
     within 90 has_instances 3 web
     for node in $(running_nodes); do within 90 https "$node" https://shop.example.com/cgi-bin/cache --max-time 2; done
     within 60 serves one
     [ "$(instances 'db|web' | grep -Fx "$survivors")" = "$survivors" ]
+    [ "$(instances worker)" = "$workers" ]
     server_boot "$dead_node"
+    has_cache_returned() { [ "$(node_of cache)" = "$dead_node" ]; }
+    within 90 has_cache_returned
     within 90 is_healthy
 }
 
