@@ -224,6 +224,7 @@ pub fn load_merged<'a>(
         });
         for item in services.values_mut() {
             *item = extends::resolve(&merged, item, &mut |_| Ok(None), variables.budget())?;
+            item.remove_repeated_items();
         }
     }
     let notes = interpolator.notes;

@@ -1,7 +1,7 @@
 //! The value tree of a Compose configuration, with variable interpolation and merging of multiple files.
 //! Every value records its source line.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use crate::ConfigImportWarning;
@@ -93,6 +93,8 @@ impl ComposeInterpolator<'_> {
 
 /// Keys whose sequences are replaced, not appended to, when files are merged.
 const REPLACED_KEYS: [&str; 3] = ["command", "entrypoint", "test"];
+/// Keys of a service whose sequences lose their duplicates even within one file.
+const DEDUPLICATED_KEYS: &str = "configs dns dns_opt dns_search env_file ports secrets tmpfs";
 /// Keys that accept either a mapping or a sequence of `NAME=VALUE` strings.
 const PAIR_KEYS: [&str; 8] = [
     "additional_contexts",
@@ -306,17 +308,23 @@ impl ComposeYamlNode {
             (ComposeYamlValue::List(base), ComposeYamlValue::List(items))
                 if !REPLACED_KEYS.contains(&key) =>
             {
-                let mut later_keys = BTreeSet::new();
-                let mut added = Vec::from_iter(items.into_iter().rev());
-                added.retain(|item| merge_key(key, item).is_none_or(|key| later_keys.insert(key)));
-                base.retain(|item| merge_key(key, item).is_none_or(|key| !later_keys.contains(&key)));
-                base.extend(added.into_iter().rev());
+                base.extend(items);
+                remove_duplicates(key, base);
                 return;
             }
             (base, value) => *base = value,
         }
         self.location = overlay.location;
         self.references = overlay.references;
+    }
+
+    /// Removes the repeated items of this service's lists, as Compose does.
+    pub fn remove_repeated_items(&mut self) {
+        for key in DEDUPLICATED_KEYS.split(' ') {
+            if let Some(ComposeYamlValue::List(items)) = self.get_mut(key).map(|list| &mut list.value) {
+                remove_duplicates(key, items);
+            }
+        }
     }
 
     /// Converts the value of `key` to its long form, so that files that use different forms can be merged.
@@ -369,9 +377,20 @@ pub fn string_list(item: Option<&ComposeYamlNode>) -> Vec<String> {
         .collect()
 }
 
-/// Returns the identity of the sequence element `item` for merging Compose files. An element of a later file
-/// replaces an earlier element with the same identity. The identity is the mount point for volumes,
-/// and the text for other elements.
+/// Puts each item of the list `key` in the place of an earlier one with the same [`merge_key`].
+fn remove_duplicates(key: &str, items: &mut Vec<ComposeYamlNode>) {
+    let mut positions = BTreeMap::new();
+    for item in std::mem::take(items) {
+        let position =
+            merge_key(key, &item).map(|identity| *positions.entry(identity).or_insert(items.len()));
+        match position.and_then(|position| items.get_mut(position)) {
+            Some(earlier) => *earlier = item,
+            None => items.push(item),
+        }
+    }
+}
+
+/// Returns the identity of the sequence element `item`: the target of a mount, the path of a file, or else its text.
 fn merge_key(key: &str, item: &ComposeYamlNode) -> Option<String> {
     let text = item.text();
     match key {
@@ -382,6 +401,11 @@ fn merge_key(key: &str, item: &ComposeYamlNode) -> Option<String> {
             }
             None => item.get_text("target").map(str::to_string),
         },
+        "configs" | "secrets" => text
+            .or(item.get_text("target"))
+            .or(item.get_text("source"))
+            .map(str::to_string),
+        "env_file" => text.or(item.get_text("path")).map(str::to_string),
         _ => text.map(str::to_string),
     }
 }
@@ -433,8 +457,8 @@ mod tests {
             all.map(|item| item.text().unwrap().to_string()).collect()
         };
         assert_eq!(texts("command"), ["c"]);
-        assert_eq!(texts("ports"), ["2:2", "1:1"]);
-        assert_eq!(texts("volumes"), ["./b:/y", "./c:/x:ro"]);
+        assert_eq!(texts("ports"), ["1:1", "2:2"]);
+        assert_eq!(texts("volumes"), ["./c:/x:ro", "./b:/y"]);
         assert_eq!(texts("whole"), ["2"]);
         assert_eq!(s.get("gone"), None);
         let pairs = s.get("environment").unwrap().pairs();

@@ -371,3 +371,16 @@ fn an_empty_key_in_an_override_changes_only_a_command() {
     let error = load(&[base, "services: {web: {ports: }}"]).unwrap_err();
     assert!(error.contains("`ports` must be a list"), "{error}");
 }
+
+#[test]
+fn a_repeated_item_keeps_its_first_place_and_the_policy_under_deploy_wins() {
+    let project = load(&["secrets: {key: {file: compose.yaml}}
+services: {web: {image: a, dns_search: [a, b, a], secrets: [key, {source: key}], restart: always,
+  deploy: {restart_policy: {condition: on-failure, max_attempts: 2}}}}"])
+    .unwrap();
+    let spec = &project.services["web"].spec;
+    assert_eq!(spec.network.as_ref().unwrap().dns_search, ["a", "b"]);
+    assert_eq!(spec.volumes.len(), 1);
+    assert_eq!(spec.restart, common::service::ServiceRestartPolicy::on_failure);
+    assert_eq!(spec.max_restarts, Some(2));
+}

@@ -69,6 +69,11 @@ fn check_value(shape: Shape, key: &str, node: &ComposeYamlNode, lines: &mut Vec<
                         item.location
                     ));
                 }
+                if ["depends_on", "networks"].contains(&key)
+                    && item.text().is_some_and(|text| text.contains('='))
+                {
+                    lines.push(format!("{}: each item of `{key}` must be a name", item.location));
+                }
                 match shape.select(item) {
                     Some(_) => check_value(*shape, key, item, lines),
                     None => lines.push(describe_unfit_item(*shape, key, item)),

@@ -147,12 +147,17 @@ impl SpecReader<'_> {
 
     fn max_restarts(&mut self) -> Option<u32> {
         let item = self.item;
-        let count = match item.get("restart").filter(|policy| policy.text().is_some()) {
-            Some(policy) => self.count("restart", policy, policy.text()?.strip_prefix("on-failure:")?),
-            None => {
-                let attempts = item.get_nested("deploy.restart_policy.max_attempts")?;
-                self.count("max_attempts", attempts, attempts.text()?)
-            }
+        let count = match item.get_nested("deploy.restart_policy") {
+            Some(policy) => self.count(
+                "max_attempts",
+                policy.get("max_attempts")?,
+                policy.get_text("max_attempts")?,
+            ),
+            None => self.count(
+                "restart",
+                item.get("restart")?,
+                item.get_text("restart")?.strip_prefix("on-failure:")?,
+            ),
         };
         // Zero means unlimited.
         count.filter(|count| *count > 0)
@@ -206,11 +211,11 @@ impl SpecReader<'_> {
     }
 }
 
-/// Returns the policy that `restart` or `deploy.restart_policy` of the service `item` states.
+/// Returns the policy that `deploy.restart_policy`, or else `restart`, of the service `item` states.
 pub(super) fn restart_policy(item: &ComposeYamlNode) -> Option<ServiceRestartPolicy> {
     let policy = item.get_nested("deploy.restart_policy");
     let condition = policy.map(|policy| policy.get_text("condition").unwrap_or("any"));
-    match item.get_text("restart").or(condition)?.split(':').next()? {
+    match condition.or(item.get_text("restart"))?.split(':').next()? {
         "always" | "unless-stopped" | "any" => Some(ServiceRestartPolicy::always),
         "on-failure" => Some(ServiceRestartPolicy::on_failure),
         "no" | "none" => Some(ServiceRestartPolicy::never),
