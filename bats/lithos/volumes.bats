@@ -54,7 +54,7 @@ SH
 }
 
 @test "mounts nest, and the container's root creates missing mount points and the workdir" {
-    script s 'writable-root: true' 'workdir: /new/dir' 'volumes:' '  /var/run: !Tmpfs {files: {a/b: text}}' \
+    script s 'writable-root: true' 'workdir: /new/dir' 'timezone: Asia/Tokyo' 'volumes:' '  /var/run: !Tmpfs {files: {a/b: text}}' \
         '  /run/db: !Tmpfs {mode: 0o750}' '  /run/a/key: !File {content: "@{lithos:config_filename}", mode: 0o600}' \
         '  /srv/data: !Persistent {path: /outer, mkdir: true}' '  /srv/data/x/in: !Persistent {path: /inner, mkdir: true}' \
         '  /srv/data/code: !Image /.lithos/app/code' '  /etc/resolv.conf: !File {content: mine, user: 2}' <<'SH'
@@ -62,8 +62,9 @@ touch /srv/data/x/in/file
 echo changed 2> /dev/null > /run/a/key
 stat -c %a:%u /run/db /run/a/b /run/a/key /new/dir /etc/resolv.conf
 grep -h . /run/a/b /run/a/key /srv/data/code /etc/resolv.conf
+tail -n 1 /etc/localtime
 SH
-    [ "$(checked)" = '750:0 644:1 600:1 755:0 444:2 text /config/s.yaml project mine' ]
+    [ "$(checked)" = '750:0 644:1 600:1 755:0 444:2 text /config/s.yaml project mine JST-9' ]
     [ -e "$L/host/inner/file" ]
     [ "$(stat -c %u:%g "$L"/host/outer/{x,x/in,code} | uniq)" = 10000:10000 ]
 }

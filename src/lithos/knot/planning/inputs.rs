@@ -20,7 +20,7 @@ pub struct ProbedHostImageFiles {
     pub resolver_files: hosts::HostResolverFiles,
     /// The time zone that the container file selects.
     pub zone: Option<ContainerTimeZone>,
-    /// Whether the image's `/etc/localtime` is a regular file. Checked only if `zone` is set.
+    /// Whether the image's `/etc/localtime` is a regular file, or can be created. Checked only if `zone` is set.
     pub has_localtime: bool,
     /// The value of `TERM` in the process that starts the container.
     pub term: Option<String>,

@@ -195,6 +195,10 @@ impl LoadedContainerConfig {
             let found = etc.as_ref().map(|etc| etc.lstat(name));
             matches!(found, Some(Ok(metadata)) if metadata.kind() == FileKind::File)
         };
+        let is_etc_writable =
+            self.container.writable_root && !self.container.volumes.contains_key(Path::new("/etc"));
+        let can_create =
+            |name: &str| is_etc_writable && etc.as_ref().is_some_and(|etc| etc.lstat(name).is_err());
         let zone = self
             .container
             .timezone
@@ -209,7 +213,7 @@ impl LoadedContainerConfig {
             account: account.unwrap_or_default(),
             has_hosts: is_regular_file("hosts"),
             has_resolv_conf: is_regular_file("resolv.conf"),
-            has_localtime: zone.is_some() && is_regular_file("localtime"),
+            has_localtime: zone.is_some() && (is_regular_file("localtime") || can_create("localtime")),
             zone,
             resolver_files: self.read_resolver_files()?,
             has_shm: self.master.devfs_dir.join("shm").is_dir(),
