@@ -6,6 +6,7 @@ The exit code is 1 after an unnamed difference, or if too few of the valid proje
 
 import argparse
 import contextlib
+import json
 import os
 import re
 import sys
@@ -18,7 +19,7 @@ from .cases import Case, generate, mistyped_variants, vocabulary_problems
 from .differences import Difference, manual_problems
 from .runs import Comparer, Outcome
 from .shrinking import Shrinker
-from .spelling import describe
+from .spelling import describe, fingerprint
 from .tools import Development, Production
 
 TOOLS = {tool.name: tool for tool in (Development, Production)}
@@ -33,6 +34,7 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("--production", type=int, default=2, metavar="COUNT", help="projects for `vagga deploy` (2)")
     parser.add_argument("--jobs", type=int, default=4, help="parallel projects, at most 12 (4)")
     parser.add_argument("--cache", type=Path, metavar="DIR", help="keep the results of Docker Compose for later runs")
+    parser.add_argument("--resume", type=Path, metavar="FILE", help="append the seeds without a difference to FILE, and skip those that it has")
     parser.add_argument("--shrink", type=int, default=30, metavar="TRIALS", help="runs for shrinking each kind of difference (30)")
     parser.add_argument("--only", default="", metavar="REGEX", help="shrink only the kinds of difference that match")
     parser.add_argument("--min-ran", type=int, default=0, metavar="PERCENT", help="the share of valid projects that must run (0)")
@@ -48,10 +50,22 @@ def cpu_seconds() -> float:
     return ticks / os.sysconf("SC_CLK_TCK")
 
 
+def read_passed(path: Path | None) -> dict[tuple[str, int, str], str]:
+    """Returns the verdicts by tool, seed and fingerprint."""
+    records = map(json.loads, path.read_text().splitlines()) if path and path.exists() else ()
+    return {(record["tool"], record["seed"], record["fingerprint"]): record["verdict"] for record in records}
+
+
 def search(comparer: Comparer, name: str, options: argparse.Namespace, found: dict[str, tuple[Case, Difference]]) -> bool:
     """Adds the earliest example of each kind of difference to `found`. Returns whether enough projects have run."""
-    cases = [generate(options.seed + number) for number in range(getattr(options, name))]
+    passed = read_passed(options.resume)
     verdicts: Counter[str] = Counter()
+    cases = []
+    for case in map(generate, range(options.seed, options.seed + getattr(options, name))):
+        if verdict := passed and passed.get((name, case.seed, fingerprint(case))):
+            verdicts[verdict] += 1
+        else:
+            cases.append(case)
     cpu_before = cpu_seconds()
     runs_before = comparer.oracle.run_count
 
@@ -60,17 +74,24 @@ def search(comparer: Comparer, name: str, options: argparse.Namespace, found: di
         return [(each, comparer.compare(TOOLS[name], each)) for each in (case, *variants)]
 
     with ThreadPoolExecutor(options.jobs) as pool:
-        for results in pool.map(compare, cases):
+        for future in as_completed([pool.submit(compare, case) for case in cases]):
+            results = future.result()
             case, outcome = results[0]
             verdicts[outcome.verdict] += 1
-            print(f"{name}, seed {case.seed}: {outcome.verdict} {outcome.reason}".strip())
-            for case, difference in ((variant, difference) for variant, result in results for difference in result.differences):
+            examples = [(variant, difference) for variant, result in results for difference in result.differences]
+            print(f"{name}, seed {case.seed}: {outcome.verdict}{', DIFFERS' * bool(examples)} {outcome.reason}".strip())
+            for variant, difference in examples:
                 if difference.kind not in found or difference.step < found[difference.kind][1].step:
-                    found[difference.kind] = (case, difference)
+                    found[difference.kind] = (variant, difference)
                     print(f"  {difference}")
+            if options.resume and not examples:
+                with options.resume.open("a") as file:
+                    record = {"tool": name, "seed": case.seed, "fingerprint": fingerprint(case), "verdict": outcome.verdict}
+                    print(json.dumps(record | {"reason": outcome.reason}), file=file)
     counts = ", ".join(f"{count} {verdict}" for verdict, count in verdicts.most_common())
-    cost = (cpu_seconds() - cpu_before) / len(cases)
-    print(f"{name}: {counts}; {cost:.2f} CPU seconds per project, with {comparer.oracle.run_count - runs_before} runs of Docker")
+    cost = (cpu_seconds() - cpu_before) / max(len(cases), 1)
+    docker_runs = comparer.oracle.run_count - runs_before
+    print(f"{name}: {counts}; {cost:.2f} CPU seconds for each of {len(cases)} projects in this run, with {docker_runs} runs of Docker")
     if 100 * verdicts["ran"] < options.min_ran * (verdicts["ran"] + verdicts["stopped"]) or (options.min_ran and not verdicts["ran"]):
         print(f"{name}: fewer than {options.min_ran}% of the valid projects ran")
         return False

@@ -14,6 +14,8 @@ Document = dict[str, Any]
 SERVICE_PREFIX = "services.*."
 FIRST_PORT = 20000
 VARIANT_COUNT = 3
+# Every fifth seed adds the next key of the schema.
+RARE_KEY_PERIOD = 5
 # The probability of each way to write a project. spelling.py describes them.
 STYLES = {"short": 0.7, "flow": 0.6, "quotes": 0.5, "comments": 0.3, "tight comments": 0.05, "defaults": 0.2, "anchors": 0.3}
 STYLES |= {"override": 0.2, "extends": 0.15, "include": 0.1}
@@ -66,11 +68,13 @@ def is_chosen(path: str) -> bool:
 
 
 LEAVES = [path for path in schema.KEYS if is_chosen(path)]
+random.Random(0).shuffle(LEAVES)
 
 
 def vocabulary_problems() -> list[str]:
     common = " ".join(vocabulary.TOPICS.values()).split() + vocabulary.OCCASIONAL
-    problems = [f"the schema has no key {path}" for path in common if SERVICE_PREFIX + path not in schema.KEYS]
+    problems = [f"the schema has no key {path}" for path in common if schema.KEYS and SERVICE_PREFIX + path not in schema.KEYS]
+    problems += [f"vocabulary.py has no value for {path}" for path in common if not lookup(vocabulary.VALUES, SERVICE_PREFIX + path)]
     return problems + [f"vocabulary.py has no value for {path}" for path in LEAVES if not values_of(path)]
 
 
@@ -159,8 +163,8 @@ def generate(seed: int) -> Case:
             add_key(rng, document, name, common_key(rng, topic))
     if rng.random() < 0.5:
         add_key(rng, document, names[-1], SERVICE_PREFIX + rng.choice(vocabulary.OCCASIONAL))
-    if rng.random() < 0.25:
-        add_key(rng, document, names[-1], rng.choice(LEAVES))
+    if LEAVES and seed % RARE_KEY_PERIOD == 0:
+        add_key(random.Random(f"rare {seed}"), document, names[-1], LEAVES[seed // RARE_KEY_PERIOD % len(LEAVES)])
     operations = rng.sample(["edit", "release", "restart", "crash"], rng.choice([0, 1, 1, 2, 3]))
     steps = (Step("up"), *(generate_step(rng, document, operation) for operation in operations))
     styles = frozenset(style for style, probability in STYLES.items() if rng.random() < probability)

@@ -59,12 +59,6 @@ def is_loopback_port(difference: Difference, service: Document) -> bool:
     return difference.actual is None and not mentions(service, "ports", rf"0\.0\.0\.0:\d+:{difference.field.subject}\b")
 
 
-def is_tmpfs_without_mode(difference: Difference, service: Document) -> bool:
-    path = difference.field.subject
-    is_tmpfs = mentions(service, "tmpfs", f'"{path}(?![^"]*(mode|uid)=)') or mentions(service, "volumes", f'"{path}", "tmpfs": {{(?!"mode)')
-    return is_tmpfs and difference.actual in ("1777", "1")
-
-
 def is_restart_without_policy(difference: Difference, service: Document) -> bool:
     may_finish = difference.field.subject.endswith(" 0") and not service.keys() & {"ports", "expose", "healthcheck"}
     return difference.expected == "0" and not may_finish
@@ -82,7 +76,6 @@ NAMED = [
     NamedDifference("development", TABLE, "Ignored, except for `ulimits` and `replicas: 0`", "instances", has_replicas),
     NamedDifference("development", TABLE, "Apply, with `ulimits` and `read_only` | Ignored", "writable .*|content (/tmp|/data|/var/.*)",
                     lambda _, service: service.get("read_only") is True),
-    NamedDifference("development", DEVELOPMENT_HELP, "tmpfs: has mode 1777", "(mode|writable) .*", is_tmpfs_without_mode),
     NamedDifference("development", DEVELOPMENT_HELP, "Non-root user with a writable project mount: the user and root trade places as file owners",
                     "owner .*|(writable|content) /uploads", lambda _, service: mentions(service, "volumes", "/uploads")),
     NamedDifference("development", DEVELOPMENT_HELP, "Private file: a non-root user gets its own copy of a read-only mount or secret",
@@ -92,7 +85,6 @@ NAMED = [
     NamedDifference("production", TABLE, "Only domains and [the sandbox's ports]", "local port .*"),
     NamedDifference("production", TABLE, "They run as the calling user", "status NoNewPrivs", lambda difference, _: difference.actual == "1"),
     NamedDifference("production", TABLE, "root, or the service's user if the mount is writable", "(owner|writable|content) /uploads"),
-    NamedDifference("production", PRODUCTION_HELP, "tmpfs: has mode 1777", "(mode|writable) .*", is_tmpfs_without_mode),
     NamedDifference("production", "docs/deploy.md", "Any other service restarts when it exits", "restarts .*", is_restart_without_policy),
 ]
 # fmt: on

@@ -1,5 +1,6 @@
 """Writes the images of the generated projects to the OCI layout in the first argument. Each has two releases."""
 
+import gzip
 import shutil
 import subprocess
 import sys
@@ -19,6 +20,11 @@ SETTINGS = {
 }
 
 
+def store(data: bytes) -> bytes:
+    """Returns gzip without compression, because every project unpacks its images."""
+    return gzip.compress(data, 0, mtime=0)
+
+
 def write_images(path: str) -> None:
     with tempfile.TemporaryDirectory() as scratch:
         program = Path(scratch, "probe")
@@ -35,7 +41,8 @@ def write_images(path: str) -> None:
     for name, settings in SETTINGS.items():
         for release in ("1", "2"):
             layers = [base, layer([entry("release", release.encode())])]
-            layout.image(layers, env=["PATH=/bin", "DEBUG=image"], arch=architecture, tag=name + release, run={"Entrypoint": ["probe"], **settings})
+            process = {"Entrypoint": ["probe"], **settings}
+            layout.image(layers, env=["PATH=/bin", "DEBUG=image"], arch=architecture, tag=name + release, packed=store, run=process)
 
 
 if __name__ == "__main__":

@@ -18,6 +18,7 @@ TIMEOUT_SCALE = int(os.environ.get("TEST_TIMEOUT_SCALE", "1"))
 REQUEST_FD = 20
 RESPONSE_FD = 21
 CLONE_NEWNET = 0x40000000
+LIBC = ctypes.CDLL(None, use_errno=True)
 HTTP_REQUEST = b"GET / HTTP/1.0\r\n\r\n"
 # Each instance leaves a file in these directories after each step. Later listings show which are kept, and which are shared.
 DIRECTORIES = "/data /other /anonymous /site /uploads /scratch /memory /tmp /var/cache /var/state /dev/shm".split()
@@ -38,11 +39,18 @@ class Field(NamedTuple):
 Observation = dict[Field, str]
 
 
+def is_readable(descriptor: int, timeout: float) -> bool:
+    poller = select.poll()
+    poller.register(descriptor, select.POLLIN)
+    return bool(poller.poll(1000 * timeout))
+
+
 class Probe:
     """A connection to one instance. Its methods raise OSError after the instance has exited."""
 
     def __init__(self, pid: int, service: str) -> None:
         self.service = service
+        self.buffer = b""
         with contextlib.ExitStack() as descriptors:
             self.process = os.pidfd_open(pid)
             descriptors.callback(os.close, self.process)
@@ -54,30 +62,34 @@ class Probe:
             self.descriptors = descriptors.pop_all()
 
     def receive(self) -> bytes | None:
-        data = b""
         while True:
-            if not select.select([self.responses], [], [], 30 * TIMEOUT_SCALE)[0] or not (chunk := os.read(self.responses, 65536)):
+            header, newline, body = self.buffer.partition(b"\n")
+            if newline and len(body) >= (length := int(header)):
+                self.buffer = body[max(length, 0) :]
+                return body[:length] if length >= 0 else None
+            if not is_readable(self.responses, 30 * TIMEOUT_SCALE) or not (chunk := os.read(self.responses, 65536)):
                 raise OSError(f"the probe of {self.service} does not respond")
-            data += chunk
-            length, newline, body = data.partition(b"\n")
-            if newline and len(body) >= int(length):
-                return body if int(length) >= 0 else None
+            self.buffer += chunk
 
     def send(self, line: str) -> None:
         os.write(self.requests, f"{line}\n".encode())
 
-    def request(self, line: str) -> bytes | None:
-        self.send(line)
-        response = self.receive()
+    def request_all(self, lines: list[str]) -> list[bytes | None]:
+        """Sends the requests together, because a round trip costs more than a request."""
+        self.send("\n".join(lines))
+        responses = [self.receive() for _ in lines]
         if self.has_exited():
             raise OSError(f"the probe of {self.service} has exited")
-        return response
+        return responses
+
+    def request(self, line: str) -> bytes | None:
+        return self.request_all([line])[0]
 
     def text(self, line: str) -> str:
         return (self.request(line) or b"").decode(errors="replace")
 
     def has_exited(self, timeout: float = 0) -> bool:
-        return bool(select.select([self.process], [], [], timeout)[0])
+        return is_readable(self.process, timeout)
 
     def stop_signal(self) -> str:
         try:
@@ -86,14 +98,24 @@ class Probe:
             return "none"
 
 
+def process_name(pid: str) -> bytes:
+    descriptor = os.open(f"/proc/{pid}/comm", os.O_RDONLY)
+    try:
+        return os.read(descriptor, 32)
+    finally:
+        os.close(descriptor)
+
+
 def ready_probes(slot: str) -> dict[int, str]:
     """Returns the services of the slot's listening probes, by PID."""
     found = {}
+    name = f"probe {slot}\n".encode()
     for pid in filter(str.isdigit, os.listdir("/proc")):
-        with contextlib.suppress(OSError), open(f"/proc/{pid}/comm", "rb", buffering=0) as name:
-            if name.read(32) == b"probe-ready\n":
-                if match := re.search(f"PROBE={slot}/([^\0]+)", Path(f"/proc/{pid}/environ").read_text()):
-                    found[int(pid)] = match[1]
+        try:
+            if process_name(pid) == name and (match := re.search("PROBE=.*?/([^\0]+)", Path(f"/proc/{pid}/environ").read_text())):
+                found[int(pid)] = match[1]
+        except OSError:
+            continue
     return found
 
 
@@ -106,10 +128,9 @@ def observe_process(probe: Probe, service: Document) -> Iterator[tuple[str, str,
         name, _, value = variable.partition("=")
         yield "variable", name, "the host name" if (name, value) == ("HOSTNAME", hostname) else value
     status = dict(re.findall(r"(\w+):\s*?(.*)", probe.text("read /proc/self/status")))
-    group = status["Gid"].split()[0]
-    yield "user", "", f"{status['Uid'].split()[0]}:{group}"
-    yield "groups", "", " ".join(sorted({group, *status["Groups"].split()}))
-    for name in ("Umask", "CapEff", "NoNewPrivs", "Cpus_allowed_list"):
+    yield "user", "", f"{status['Uid'].split()[0]}:{status['Gid'].split()[0]}"
+    yield "groups", "", " ".join(sorted(set(status["Groups"].split())))
+    for name in ("Umask", "CapEff", "CapBnd", "NoNewPrivs", "Cpus_allowed_list"):
         yield "status", name, status[name].strip()
     yield from zip(["process"] * 3, ("terminal", "open input", "directory"), probe.text("process").split(" ", 2), strict=True)
     for name in service.get("ulimits", {}):
@@ -125,12 +146,14 @@ def observe_process(probe: Probe, service: Document) -> Iterator[tuple[str, str,
 
 def observe_files(probe: Probe, service: Document) -> Iterator[tuple[str, str, str]]:
     mounts = json.dumps([service.get("tmpfs"), service.get("volumes")])
-    for path in DIRECTORIES + FILES:
-        if not (description := probe.text(f"stat {path}")):
+    paths = DIRECTORIES + FILES
+    descriptions = probe.request_all([f"stat {path}" for path in paths])
+    contents = probe.request_all([f"read {path}" for path in paths])
+    for path, description, content in zip(paths, descriptions, contents, strict=True):
+        if not description:
             continue
-        is_directory, mode, owner, is_writable, allows_programs, size = description.split()
+        is_directory, mode, owner, is_writable, allows_programs, size = description.decode().split()
         yield from (("mode", path, mode), ("owner", path, owner), ("writable", path, is_writable))
-        content = probe.request(f"{'list' if is_directory == '1' else 'read'} {path}")
         if content is None:
             yield "content", path, "unreadable"
         elif is_directory == "1":
@@ -201,19 +224,17 @@ def observe_service(probe: Probe, document: Document, slot: str) -> Observation:
 
 
 def leave_files(probe: Probe, step: int) -> None:
-    for directory in DIRECTORIES:
-        probe.request(f"create {directory}/{probe.service}.{step}")
+    probe.request_all([f"create {directory}/{probe.service}.{step}" for directory in DIRECTORIES])
 
 
 def client_socket(kind: socket.SocketKind, is_outside: bool) -> socket.socket:
     """Returns a socket on the host, or in the network that stands for the internet."""
-    libc = ctypes.CDLL(None, use_errno=True)
     with open("/proc/thread-self/ns/net") as host, open("/run/netns/internet") as internet:
-        if is_outside and libc.setns(internet.fileno(), CLONE_NEWNET) != 0:
+        if is_outside and LIBC.setns(internet.fileno(), CLONE_NEWNET) != 0:
             raise RuntimeError(f"cannot enter the outside network: {os.strerror(ctypes.get_errno())}")
         client = socket.socket(type=kind)
-        libc.setns(host.fileno(), CLONE_NEWNET)
-    client.settimeout(2)
+        LIBC.setns(host.fileno(), CLONE_NEWNET)
+    client.settimeout(5)
     return client
 
 

@@ -16,6 +16,7 @@
 #include <sys/stat.h>
 #include <sys/statvfs.h>
 #include <sys/time.h>
+#include <sys/uio.h>
 #include <time.h>
 #include <unistd.h>
 
@@ -32,7 +33,7 @@ static double now(void) {
 }
 
 static void set_timeouts(int fd) {
-    struct timeval timeout = {.tv_sec = 2};
+    struct timeval timeout = {.tv_sec = 5};
     setsockopt(fd, SOL_SOCKET, SO_RCVTIMEO, &timeout, sizeof timeout);
     setsockopt(fd, SOL_SOCKET, SO_SNDTIMEO, &timeout, sizeof timeout);
 }
@@ -153,15 +154,16 @@ int main(int count, char **arguments) {
     usleep(STARTUP_MICROSECONDS);
     double ready = now();
     start_listeners();
-    prctl(PR_SET_NAME, "probe-ready");
+    // The test finds its listening probes by this name. The identity starts with the slot.
+    sprintf(output, "probe %.6s", identity);
+    prctl(PR_SET_NAME, output);
 
     for (char line[2048], directory[1024]; fgets(line, sizeof line, input);) {
         line[strcspn(line, "\n")] = 0;
         char *argument = line;
         const char *verb = strsep(&argument, " ");
         int length = -1;
-        if (strcmp(verb, "read") == 0) length = read_file(argument);
-        if (strcmp(verb, "list") == 0) length = list_directory(argument);
+        if (strcmp(verb, "read") == 0 && (length = list_directory(argument)) < 0) length = read_file(argument);
         if (strcmp(verb, "stat") == 0) length = describe_file(argument);
         if (strcmp(verb, "create") == 0) length = create_file(argument);
         if (strcmp(verb, "get") == 0) length = http_get(argument);
@@ -169,7 +171,7 @@ int main(int count, char **arguments) {
         if (strcmp(verb, "times") == 0) length = sprintf(output, "%f %f", started, ready);
         if (strcmp(verb, "process") == 0) length = sprintf(output, "%d %d %s", isatty(1), has_open_input, getcwd(directory, sizeof directory));
         if (strcmp(verb, "exit") == 0) return atoi(argument);
-        dprintf(RESPONSE_FD, "%d\n", length);
-        if (length > 0) write(RESPONSE_FD, output, length);
+        struct iovec response[] = {{line, sprintf(line, "%d\n", length)}, {output, length > 0 ? length : 0}};
+        writev(RESPONSE_FD, response, 2);
     }
 }

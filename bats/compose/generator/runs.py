@@ -5,6 +5,7 @@ import hashlib
 import json
 import os
 import re
+import subprocess
 import threading
 import time
 from collections import Counter
@@ -16,25 +17,28 @@ from pathlib import Path
 from .cases import Case, Document, Step, document_at
 from .differences import Difference, unnamed_differences
 from .observation import TIMEOUT_SCALE, Field, Observation, Probe, leave_files, observe_service, ready_probes
-from .spelling import SYNTAX_STYLES, files_at
+from .spelling import SYNTAX_STYLES, files_at, fingerprint
 from .tools import Development, Docker, Result, Slots, Tool
 
-# A crash is repeated, because a restart policy can have a limit.
+# A crash is repeated if the restart policy has a limit. The vocabulary's limits are lower than this number.
 MAX_CRASHES = 3
+# The time in which instances, names and ports must reach their final state after a command has returned.
+SETTLE_SECONDS = 10 * TIMEOUT_SCALE
+PROBE_STARTUP_SECONDS = 0.25
 # These aspects can still change after a command has returned.
 SETTLING_ASPECTS = ("instances", "replaced", "name", "local port", "public port", "logs")
 # After a difference in these aspects, the later steps would start from different states.
 LIFECYCLE_ASPECTS = ("instances", "replaced", "restarts")
 
 
-def poll(seconds: float) -> Iterator[None]:
+def poll(seconds: float, max_interval: float = 1) -> Iterator[None]:
     """Yields at once, and then at growing intervals until the timeout."""
     deadline = time.monotonic() + seconds
-    interval = 0.05
+    interval = 0.15
     yield
     while time.monotonic() < deadline:
         time.sleep(interval)
-        interval = min(interval * 1.5, 1)
+        interval = min(interval * 2, max_interval)
         yield
 
 
@@ -62,7 +66,8 @@ class Run:
     def wait_for_docker(self) -> None:
         """Waits until each running container has a listening probe."""
         assert isinstance(self.tool, Docker)
-        if not any(self.tool.live_services() == self.live_services() for _ in poll(30 * TIMEOUT_SCALE)):
+        time.sleep(PROBE_STARTUP_SECONDS)
+        if not any(self.tool.live_services() == self.live_services() for _ in poll(60 * TIMEOUT_SCALE)):
             raise OSError("a container has no probe")
 
     def perform(self, index: int, expected: Observation | None = None) -> Result:
@@ -83,7 +88,8 @@ class Run:
     def crash(self, step: Step, expected: Observation) -> None:
         restarts = Field(step.service, "restarts", f"after exit code {step.value}")
         count = 0
-        while count < MAX_CRASHES and (victims := self.instances(step.service)):
+        has_limit = re.search("on-failure:|max_attempts", json.dumps(self.document["services"][step.service]))
+        while count < (MAX_CRASHES if has_limit else 1) and (victims := self.instances(step.service)):
             for probe in victims:
                 probe.send(f"exit {step.value}")
                 probe.has_exited(30)
@@ -91,7 +97,7 @@ class Run:
                 self.wait_for_docker()
             else:
                 # Only the absence of a restart takes the whole timeout.
-                seconds = 30 * TIMEOUT_SCALE if count < int(expected.get(restarts, 0)) else self.tool.settle_seconds
+                seconds = 30 * TIMEOUT_SCALE if count < int(expected.get(restarts, 0)) else self.tool.restart_seconds
                 any(len(self.instances(step.service)) == len(victims) for _ in poll(seconds))
             count += bool(self.instances(step.service))
         self.events[restarts] = str(count)
@@ -131,8 +137,8 @@ class Oracle:
         self.subnet_lock = threading.Lock()
         self.run_count = 0
         sources = (Path(__file__).with_name(name).read_bytes() for name in ("probe.c", "images.py", "observation.py"))
-        with open(os.environ["COMPOSE_PLUGIN"], "rb") as compose:
-            self.version = hashlib.sha256(b"".join(sources) + hashlib.file_digest(compose, "sha256").digest()).hexdigest()
+        compose_version = subprocess.check_output([os.environ["COMPOSE_PLUGIN"], "version"])
+        self.version = hashlib.sha256(b"".join(sources) + compose_version).hexdigest()
         cache.mkdir(parents=True, exist_ok=True)
 
     def cached(self, key: object, compute: Callable[[Docker], str]) -> str:
@@ -144,8 +150,8 @@ class Oracle:
         with self.slots.tool(Docker) as docker, self.subnet_lock if "172.29." in text else nullcontext():
             result = compute(docker).replace(docker.slot, "slot00")
         # A timeout can depend on the load of the host.
-        if re.search("error: timed out|has no probe|the probe of", result):
-            return result
+        if timeout := re.search("error: timed out|a container has no probe|the probe of [\\w. ]+", result):
+            raise RuntimeError(f"under Docker, {timeout[0]}")
         partial = path.with_suffix(f".{threading.get_native_id()}")
         partial.write_text(result)
         partial.rename(path)
@@ -164,8 +170,7 @@ class Oracle:
 
     def observations(self, case: Case) -> tuple[list[Observation], str]:
         """Returns an observation for each step before the first that fails, and the error of that step."""
-        key = [(str(step), files_at(case, index)) for index, step in enumerate(case.steps)]
-        steps, error = json.loads(self.cached(key, lambda docker: self.play(docker, case)))
+        steps, error = json.loads(self.cached(fingerprint(case), lambda docker: self.play(docker, case)))
         return [{Field(*name): value for name, value in step} for step in steps], error
 
     def play(self, docker: Docker, case: Case) -> str:
@@ -208,6 +213,11 @@ def invalid_outcome(run: Run, refusal: str, result: Result) -> Outcome:
     return Outcome("invalid", refusal, [Difference(run.tool.name, 0, validation, refusal, "exit code 0")] if result.returncode == 0 else [])
 
 
+def is_too_new(case: Case, refusal: str) -> bool:
+    """Without a typing error, a project follows the schema, which can be newer than Compose."""
+    return not case.typing_error and "additional propert" in refusal
+
+
 class Comparer:
     def __init__(self, cache: Path) -> None:
         self.slots = Slots()
@@ -230,22 +240,18 @@ class Comparer:
             return Outcome("broken", "", [Difference(kind.name, 0, Field("", "test error"), None, str(error))])
 
     def run_case(self, kind: type[Development], case: Case) -> Outcome:
-        refusal = self.oracle.refusal(case)
-        # Without a typing error, the project follows the schema, which can be newer than Compose.
-        if not case.typing_error and re.search("additional propert", refusal):
-            return Outcome("unverified", refusal)
-        if refusal and not self.can_read(case):
+        if case.typing_error and not self.can_read(case) and (refusal := self.oracle.refusal(case)):
             return Outcome("invalid", refusal)
         with self.slots.tool(kind) as tool:
             run = Run(tool, case)
             try:
                 result = run.perform(0)
-                if refusal:
-                    return invalid_outcome(run, refusal, result)
                 if not tool.is_stop(result):
                     return self.follow(run, result)
             finally:
                 run.close()
+        if refusal := self.oracle.refusal(case):
+            return Outcome("unverified" if is_too_new(case, refusal) else "invalid", refusal)
         outcome = Outcome("stopped", summarize(result.stdout))
         if kind is Development and not self.can_read(case) and self.can_read(dataclasses.replace(case, styles=case.styles - SYNTAX_STYLES)):
             subject = re.sub(r"^.*?:\d+:\d+: ", "", outcome.reason)[:40]
@@ -255,9 +261,12 @@ class Comparer:
     def follow(self, run: Run, result: Result) -> Outcome:
         """Compares each step of a run whose first step has returned `result`."""
         observations, error = self.oracle.observations(run.case)
-        # Docker's daemon refuses some values that `config` accepts. It can also lack a feature, whatever the spelling.
-        if not observations and run.case.typing_error and self.oracle.observations(dataclasses.replace(run.case, typing_error=None))[0]:
-            return invalid_outcome(run, error, result)
+        if not observations:
+            if refusal := self.oracle.refusal(run.case):
+                return Outcome("unverified", refusal) if is_too_new(run.case, refusal) else invalid_outcome(run, refusal, result)
+            # Docker's daemon refuses some values that `config` accepts. It can also lack a feature, whatever the spelling.
+            if run.case.typing_error and self.oracle.observations(dataclasses.replace(run.case, typing_error=None))[0]:
+                return invalid_outcome(run, error, result)
         outcome = Outcome("ran" if observations else "unverified", error)
         for index, expected in enumerate(observations):
             if index > 0:
@@ -278,10 +287,10 @@ class Comparer:
 
     def settle(self, run: Run, index: int, expected: Observation) -> tuple[Observation, list[Difference]]:
         services = {name.service for name in expected if name.aspect == "instances"}
-        any(services <= set(run.live_services()) for _ in poll(10 * TIMEOUT_SCALE))
+        any(services <= set(run.live_services()) for _ in poll(30 * TIMEOUT_SCALE))
         actual: Observation = {}
-        differences = unnamed_differences(run.tool.name, run.case, index, expected, actual)
-        for _ in poll(run.tool.settle_seconds):
+        differences = [Difference(run.tool.name, index, Field("", "test error"), None, "the instances exit during each observation")]
+        for _ in poll(SETTLE_SECONDS, SETTLE_SECONDS / 2):
             try:
                 actual = run.observe(run.case.steps[index])
             except OSError:

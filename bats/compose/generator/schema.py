@@ -1,12 +1,14 @@
-"""Lists the keys of Compose's schema as paths such as `services.*.ports[].target`."""
+"""Lists the keys of Compose's schema as paths such as `services.*.ports[].target`. The list is empty if the schema is missing."""
 
 import json
+import os
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 SOURCE = Path(__file__).resolve().parents[3]
-SCHEMA = json.loads((SOURCE / "tests/fixtures/compose-spec.json").read_text())
+SCHEMA_PATH = os.environ.get("COMPOSE_SCHEMA")
+SCHEMA = json.loads(Path(SCHEMA_PATH).read_text()) if SCHEMA_PATH else {}
 SchemaNode = dict[str, Any]
 
 

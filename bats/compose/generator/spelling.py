@@ -3,6 +3,7 @@
 Each choice depends only on the seed and on its place. Removing one key thus leaves the spelling of the others alone.
 """
 
+import hashlib
 import json
 import re
 import shlex
@@ -171,6 +172,11 @@ def files_at(case: Case, index: int) -> dict[str, str]:
 
 def mention(path: str) -> str:
     return r'"(\./)?' + re.escape(path.partition("/")[0])
+
+
+def fingerprint(case: Case) -> str:
+    steps = [(str(step), files_at(case, index)) for index, step in enumerate(case.steps)]
+    return hashlib.sha256(json.dumps(steps).encode()).hexdigest()
 
 
 def describe(case: Case) -> str:

@@ -1,5 +1,6 @@
 """Runs the commands of a case under Docker Compose, under `vagga up` and on the server. `generate` has prepared all three."""
 
+import functools
 import http.client
 import itertools
 import json
@@ -26,11 +27,10 @@ WORKSTATION_USER = 23457
 Result = subprocess.CompletedProcess[str]
 
 
-def execute(command: list[str], directory: Path) -> Result:
+def execute(command: list[str], directory: Path, environment: dict[str, str] | None = None) -> Result:
+    streams: dict[str, Any] = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
     try:
-        return subprocess.run(
-            command, cwd=directory, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=180 * TIMEOUT_SCALE
-        )
+        return subprocess.run(command, cwd=directory, env=environment, text=True, timeout=300 * TIMEOUT_SCALE, **streams)
     except subprocess.TimeoutExpired as error:
         return Result(command, 124, f"{(error.stdout or b'').decode()}\nerror: timed out")
 
@@ -38,6 +38,14 @@ def execute(command: list[str], directory: Path) -> Result:
 def require(result: Result) -> None:
     if result.returncode != 0:
         raise RuntimeError(f"{' '.join(result.args)} exited with code {result.returncode}:\n{result.stdout}")
+
+
+@functools.cache
+def workstation_process(launcher: str) -> tuple[int, dict[str, str]]:
+    """Returns the PID and the environment of an idle process. Joining its namespaces costs less than a run of the launcher."""
+    process = subprocess.Popen([CLUSTER / "workstation" / launcher, "sh", "-c", "env && exec sleep infinity >&-"], stdout=subprocess.PIPE, text=True)
+    assert process.stdout
+    return process.pid, dict(re.findall("(.*?)=(.*)", process.stdout.read()))
 
 
 def has_build(document: Document) -> bool:
@@ -50,8 +58,8 @@ class Tool:
     name: str
     owner = WORKSTATION_USER
     public_address = HOST_ADDRESS
-    # The time in which an instance must appear, disappear or restart after a command has returned.
-    settle_seconds = 2 * TIMEOUT_SCALE
+    # An instance that has not restarted after this time counts as stopped.
+    restart_seconds = 2 * TIMEOUT_SCALE
 
     def __init__(self, slot: int) -> None:
         self.slot = f"slot{slot:02}"
@@ -128,11 +136,11 @@ class Docker(Tool):
         return sorted(container["Labels"]["com.docker.compose.service"] for container in self.containers())
 
     def remove_services(self) -> None:
-        """Unlike `down`, this also removes what an edit has taken out of the project."""
+        """Unlike `down`, this also removes what an edit has taken out of the project. The slot's next case reuses the default network."""
         for container in self.containers("?all=1"):
             self.api("DELETE", f"/containers/{container['Id']}?force=1&v=1")
         for kind, objects in (("volumes", self.api("GET", "/volumes")["Volumes"]), ("networks", self.api("GET", "/networks"))):
-            for name in (each["Name"] for each in objects if each["Name"].startswith(self.slot)):
+            for name in (each["Name"] for each in objects if each["Name"].startswith(self.slot) and each["Name"] != f"{self.slot}_default"):
                 self.api("DELETE", f"/{kind}/{name}")
 
 
@@ -141,7 +149,9 @@ class Development(Tool):
     launcher = "enter"
 
     def workstation(self, *command: str) -> Result:
-        return execute([str(CLUSTER / "workstation" / self.launcher), "env", f"XDG_DATA_HOME={self.root}/data", *command], self.directory)
+        pid, environment = workstation_process(self.launcher)
+        enter = ["nsenter", f"--target={pid}", "--mount", "--net", f"--setuid={self.owner}", f"--setgid={self.owner}", "-W", str(self.directory)]
+        return execute([*enter, *command], self.directory, environment | {"PWD": str(self.directory), "XDG_DATA_HOME": f"{self.root}/data"})
 
     def command(self, *arguments: str) -> Result:
         return self.workstation("vagga", *arguments)
@@ -195,7 +205,7 @@ class Production(Development):
     name = "production"
     launcher = "run"
     public_address = SERVER_ADDRESS
-    settle_seconds = 6 * TIMEOUT_SCALE
+    restart_seconds = 6 * TIMEOUT_SCALE
     applications = Applications()
 
     def __init__(self, slot: int) -> None:
@@ -216,7 +226,7 @@ class Production(Development):
         if (result := self.store_variables()) and result.returncode != 0:
             return result
         require(self.workstation("sh", "-c", "git init -q --template= && git add -A && git commit -q --allow-empty -m Release"))
-        result = self.command("deploy", "--yes", "--wait", f"{45 * TIMEOUT_SCALE}s")
+        result = self.command("deploy", "--yes", "--wait", f"{120 * TIMEOUT_SCALE}s")
         self.has_release |= not self.is_stop(result)
         return result
 
@@ -281,7 +291,7 @@ class Slots:
     def tool(self, kind: type[AnyTool]) -> Iterator[AnyTool]:
         with self.lock:
             # The services of a finished production run stay for a while, so those slots rotate.
-            numbers = self.production_slots if kind is Production else range(1, 40)
+            numbers = self.production_slots if kind is Production else range(20, 40) if kind is Docker else range(1, 20)
             slot = next(slot for slot in numbers if slot not in self.taken and not ready_probes(f"slot{slot:02}"))
             self.taken.add(slot)
         tool = kind(slot)

@@ -68,6 +68,7 @@ VALUES: dict[str, list[Any]] = {
     "hostname": ["host-<self>"],
     "domainname": ["example.test"],
     "umask": ["0027"],
+    **dict.fromkeys(("init", "tty", "stdin_open", "read_only", "depends_on.*.restart"), [True, True, False]),
     "ulimits": [{"nofile": {"soft": 2000, "hard": 3000}}, {"nofile": 1500}, {"core": 0}, {"stack": {"soft": 4194304, "hard": 8388608}}],
     "soft": [1800],
     "hard": [2500],
