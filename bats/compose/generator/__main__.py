@@ -32,7 +32,7 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("--seed", type=int, default=1, help="the seed of the first project; the others count up (1)")
     parser.add_argument("--development", type=int, default=10, metavar="COUNT", help="projects for `vagga up` (10)")
     parser.add_argument("--production", type=int, default=2, metavar="COUNT", help="projects for `vagga deploy` (2)")
-    parser.add_argument("--jobs", type=int, default=4, help="parallel projects, at most 12 (4)")
+    parser.add_argument("--jobs", type=int, default=4, help="parallel projects, at most 8 (4)")
     parser.add_argument("--cache", type=Path, metavar="DIR", help="keep the results of Docker Compose for later runs")
     parser.add_argument("--resume", type=Path, metavar="FILE", help="append the seeds without a difference to FILE, and skip those that it has")
     parser.add_argument("--shrink", type=int, default=30, metavar="TRIALS", help="runs for shrinking each kind of difference (30)")

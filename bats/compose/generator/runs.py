@@ -146,8 +146,7 @@ class Oracle:
         path = self.cache / hashlib.sha256(text.encode()).hexdigest()
         if path.exists():
             return path.read_text()
-        # All slots share the subnet that a project can choose.
-        with self.slots.tool(Docker) as docker, self.subnet_lock if "172.29." in text else nullcontext():
+        with self.slots.tool(Docker) as docker:
             result = compute(docker).replace(docker.slot, "slot00")
         # A timeout can depend on the load of the host.
         if timeout := re.search("error: timed out|a container has no probe|the probe of [\\w. ]+", result):
@@ -170,7 +169,9 @@ class Oracle:
 
     def observations(self, case: Case) -> tuple[list[Observation], str]:
         """Returns an observation for each step before the first that fails, and the error of that step."""
-        steps, error = json.loads(self.cached(fingerprint(case), lambda docker: self.play(docker, case)))
+        # All slots share the subnet that a project can choose.
+        with self.subnet_lock if "10.29.0." in json.dumps(case.document) else nullcontext():
+            steps, error = json.loads(self.cached(fingerprint(case), lambda docker: self.play(docker, case)))
         return [{Field(*name): value for name, value in step} for step in steps], error
 
     def play(self, docker: Docker, case: Case) -> str:

@@ -2,6 +2,7 @@
 
 A table entry applies to each path that ends with it, and the longest entry wins. In a value, `<self>` is the service, `<peer>` is an
 earlier service, and `<0>` to `<9>` are the service's host ports. Each run replaces `slot00` and the ports with its own.
+A repeated value is more likely. Values that make vagga stop are about as rare as in real projects.
 """
 
 from typing import Any
@@ -46,7 +47,7 @@ DURATIONS = ["5s", "1m30s"]
 ENVIRONMENT = [
     *({"DEBUG": value} for value in ("0", "", None, 1, True, Unquoted("False"), Unquoted("no"))),
     *({"FLAG": Unquoted(text)} for text in ("True", "TRUE", "on", "~")),
-    *({"NUMBER": Unquoted(text)} for text in ("1.10", "0755", "1e3", "0x1F", "1_000", "12:30", "2027-01-10")),
+    *({"NUMBER": Unquoted(text)} for text in ("8080", "0.5", "12:30")),
     *({"TEXT": text} for text in ("two words", "a=b", "Shop: your order", "it's", 'say "hi"', "a # b", "$$HOME", "one\ntwo", " é ", "@{x}")),
     *({"GREETING": text} for text in ("${GREETING}", "${MISSING:-default}", "${GREETING:+set}", "<$GREETING>", None)),
     {"TZ": "Europe/Berlin"},
@@ -54,6 +55,8 @@ ENVIRONMENT = [
     {"HOME": "/srv"},
     {"TERM": "vt100"},
 ]
+# Compose rewrites these values, and vagga stops. About one project in 30 gets one.
+REWRITTEN_NUMBERS = [{"NUMBER": Unquoted(text)} for text in ("1.10", "0755", "1e3", "0x1F", "1_000", "2027-01-10")]
 MOUNTS = ["data:/data", "data:/data", "data:/data:ro", "other:/other", "/anonymous", "./site:/site:ro", "./uploads:/uploads"]
 MOUNTS += ["./site/index.html:/etc/page:ro", "./run.sh:/srv/run.sh:ro", "/etc/localtime:/etc/localtime:ro"]
 
@@ -90,14 +93,14 @@ VALUES: dict[str, list[Any]] = {
     "permissions": ["r"],
     "device_cgroup_rules": [["c 1:3 r"]],
     # Variables and metadata
-    "environment": ENVIRONMENT,
+    "environment": ENVIRONMENT * 12 + REWRITTEN_NUMBERS,
     "env_file": [["first.env"], ["first.env", "second.env"]],
     "env_file[].path": ["second.env"],
     "env_file[].format": ["raw"],
     "labels": LABELS,
     "annotations": LABELS,
     "label_file": [["labels.txt"]],
-    "logging.driver": ["json-file", "local", "none"],
+    "logging.driver": ["json-file", "local"] * 12 + ["none"],
     "logging.options": [{"max-size": "1m"}],
     "name": ["slot00-named"],
     "version": ["3.8"],
@@ -156,7 +159,7 @@ VALUES: dict[str, list[Any]] = {
     "ports[].mode": ["host", "ingress"],
     "expose": [[8000], ["80"]],
     "services.*.networks": [{"default": None, "back": None}, {"back": None}, {"default": None, "front": None}],
-    "aliases": [["alias-<self>"], ["<self>.shop.test"], ["Alias_<self>"], ["shared"]],
+    "aliases": [["alias-<self>"], ["<self>.shop.test"], ["Alias_<self>"]] * 2 + [["shared"]],
     "links": [["<peer>"], ["<peer>:database"]],
     "external_links": [["elsewhere:legacy"]],
     "extra_hosts": [{"pay.test": "192.0.2.1"}, {"pay.test": "192.0.2.2"}, {"only-<self>.test": "192.0.2.3"}, {"internet.test": "192.0.2.4"}],
@@ -167,16 +170,16 @@ VALUES: dict[str, list[Any]] = {
     "dns_opt": [["ndots:2"], ["timeout:1"]],
     "mac_address": ["02:00:00:00:07:07"],
     "interface_name": ["net0"],
-    "ipv4_address": ["172.29.0.77"],
+    "ipv4_address": ["10.29.0.77"],
     "ipv6_address": ["fd00:29::77"],
     "link_local_ips": [["169.254.77.77"]],
     "networks.*.driver": ["bridge"],
     "networks.*.driver_opts": [{"com.docker.network.driver.mtu": "1400"}],
     "ipam.driver": ["default"],
-    "subnet": ["172.29.0.0/24"],
-    "ip_range": ["172.29.0.128/25"],
-    "gateway": ["172.29.0.254"],
-    "aux_addresses": [{"reserved": "172.29.0.5"}],
+    "subnet": ["10.29.0.0/24"],
+    "ip_range": ["10.29.0.128/25"],
+    "gateway": ["10.29.0.254"],
+    "aux_addresses": [{"reserved": "10.29.0.5"}],
     # The lifecycle
     "depends_on": [{"<peer>": {"condition": "service_started"}}, {"migrate": {"condition": "service_completed_successfully"}}],
     "depends_on.*.condition": ["service_healthy"],
@@ -250,7 +253,7 @@ BASES: dict[str, dict[str, Any]] = {
     "restart_policy": {"condition": "on-failure"},
     "watch[]": {"path": "app", "action": "rebuild"},
     "exec": {"command": ["probe", "check"]},
-    "config[]": {"subnet": "172.29.0.0/24"},
+    "config[]": {"subnet": "10.29.0.0/24"},
     "post_start[]": {"command": ["probe", "touch", "/var/state/started"]},
     **dict.fromkeys(("pre_start[]", "pre_stop[]"), {"command": ["probe", "touch", "/data/hooked"]}),
     "jobs.*": {"image": "plain1", "command": ["touch", "/tmp/report"], "triggers": {"manual": True}},
