@@ -1,19 +1,25 @@
 """Finds the differences between two observations, and lists those that the manual names."""
 
 import json
+import posixpath
 import re
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from .cases import Case, Document, document_at
+from .cases import Case, Document, Step, document_at
 from .observation import Field, Observation
 from .schema import SOURCE
 from .vocabulary import SERVICE_NAMES
 
 SERVICE_NAME = re.compile("|".join(sorted({re.escape(name) for names in SERVICE_NAMES for name in names})))
 TABLE = "docs/troubleshooting.md"
+KEY_TABLE = "docs/vagga/commands.md"
 DEVELOPMENT_HELP = "src/vagga/cli/commands/check_help.txt"
 PRODUCTION_HELP = "src/vagga/cli/commands/deploy_help.txt"
+CAP_NET_BIND_SERVICE = 1 << 10
+# CAP_NET_RAW, CAP_MKNOD, CAP_AUDIT_WRITE and CAP_SETFCAP.
+RARE_CAPABILITIES = 1 << 13 | 1 << 27 | 1 << 29 | 1 << 31
+LIFECYCLE_KEYS = ("healthcheck", "restart", "stop_grace_period", "stop_signal")
 
 
 @dataclass(frozen=True)
@@ -37,75 +43,222 @@ class Difference:
 
 
 @dataclass(frozen=True)
-class NamedDifference:
-    """`page` must contain `quote`. `fields` matches "ASPECT SUBJECT". `applies` gets the difference and the settings of its service."""
+class Context:
+    """The project, the step and Docker's observation in which a difference has occurred."""
 
-    tool: str
+    difference: Difference
+    services: Document
+    step: Step
+    docker: Observation
+
+    @property
+    def service(self) -> Document:
+        return dict(self.services.get(self.difference.field.service, {}))
+
+    @property
+    def subject(self) -> str:
+        return self.difference.field.subject
+
+    @property
+    def values(self) -> tuple[str | None, str | None]:
+        return self.difference.expected, self.difference.actual
+
+    def docker_value(self, aspect: str, subject: str = "") -> str:
+        return self.docker.get(Field(self.difference.field.service, aspect, subject), "")
+
+    def mentions(self, key: str, pattern: str) -> bool:
+        return re.search(pattern, json.dumps(self.service.get(key))) is not None
+
+    def exited_services(self) -> list[str]:
+        return [name for name in self.services if name != "migrate" and Field(name, "instances") not in self.docker]
+
+    def granted_files(self, *sources: str) -> list[Document]:
+        """Returns the secrets and configs from `sources` that appear at the subject's path."""
+        files = []
+        for section, directory in (("secrets", "/run/secrets"), ("configs", "/")):
+            for entry in self.service.get(section, []):
+                file = entry if isinstance(entry, dict) else {"source": entry}
+                if file["source"] in sources and posixpath.join(directory, file.get("target", file["source"])) == self.subject:
+                    files.append(file)
+        return files
+
+    def tmpfs_options(self) -> str | None:
+        """Returns the declaration of the tmpfs at the subject's path."""
+        short_forms = [entry for entry in self.service.get("tmpfs", []) if entry.partition(":")[0] == self.subject]
+        long_forms = [mount for mount in self.service.get("volumes", []) if isinstance(mount, dict) and mount["type"] == "tmpfs"]
+        declarations = short_forms + [mount for mount in long_forms if mount["target"] == self.subject]
+        return json.dumps(declarations) if declarations else None
+
+
+@dataclass(frozen=True)
+class NamedDifference:
+    """`page` must contain `quote`. `fields` matches "ASPECT SUBJECT"."""
+
     page: str
     quote: str
     fields: str
-    applies: Callable[[Difference, Document], bool] = lambda _difference, _service: True
+    applies: Callable[[Context], bool] = lambda _: True
 
 
-def is_added(difference: Difference, _service: Document) -> bool:
-    return difference.expected is None
+def is_added(context: Context) -> bool:
+    return context.difference.expected is None
 
 
-def mentions(service: Document, key: str, pattern: str) -> bool:
-    return re.search(pattern, json.dumps(service.get(key))) is not None
+def is_loopback_port(context: Context) -> bool:
+    return context.difference.actual is None and not context.mentions("ports", rf"0\.0\.0\.0:\d+:{context.subject}\b")
 
 
-def is_loopback_port(difference: Difference, service: Document) -> bool:
-    return difference.actual is None and not mentions(service, "ports", rf"0\.0\.0\.0:\d+:{difference.field.subject}\b")
+def has_replicas(context: Context) -> bool:
+    return "scale" in context.service or "replicas" in context.service.get("deploy", {})
 
 
-def is_restart_without_policy(difference: Difference, service: Document) -> bool:
-    may_finish = difference.field.subject.endswith(" 0") and not service.keys() & {"ports", "expose", "healthcheck"}
-    return difference.expected == "0" and not may_finish
+def is_root(context: Context) -> bool:
+    return context.docker_value("user").startswith("0:")
 
 
-def has_replicas(_difference: Difference, service: Document) -> bool:
-    return "scale" in service or "replicas" in service.get("deploy", {})
+def is_tmpfs_default(context: Context) -> bool:
+    """Docker's tmpfs gets the mode of its mount point if that exists, for example after a restart."""
+    if (options := context.tmpfs_options()) is None:
+        return False
+    if context.difference.field.aspect == "allows programs":
+        return context.difference.actual == "1"
+    return "mode" not in options and context.difference.actual in ("1777", "1")
+
+
+def has_default_mode(context: Context) -> bool:
+    files = context.granted_files("inline", "from_variable")
+    return any("mode" not in file for file in files) and context.values in (("444", "644"), ("0", "1"))
+
+
+def is_listed_twice(context: Context) -> bool:
+    entries = json.dumps([context.service.get("secrets"), context.service.get("configs")])
+    files = context.granted_files("from_file", "from_variable")
+    return is_added(context) and any(entries.count(f'"{file["source"]}"') > 1 for file in files)
+
+
+def belongs_to_user(context: Context, source: str) -> bool:
+    """Returns whether the service's user owns a secret that declares no owner, or can read or write it only for that reason."""
+    if not any(not file.keys() & {"uid", "gid"} for file in context.granted_files(source)):
+        return False
+    if context.difference.field.aspect == "owner":
+        return context.difference.actual == context.docker_value("user")
+    return context.difference.expected in ("unreadable", "0")
+
+
+def is_alias(context: Context) -> bool:
+    attachments = [options or {} for service in context.services.values() for options in service.get("networks", {}).values()]
+    return is_added(context) and any(context.subject in options.get("aliases", []) for options in attachments)
+
+
+def is_replaced_container_name(context: Context) -> bool:
+    return is_added(context) and any(context.subject == f"slot00-{name}-1" and "container_name" in keys for name, keys in context.services.items())
+
+
+def is_name_of_exited_service(context: Context) -> bool:
+    names = json.dumps([[name, context.services[name]] for name in context.exited_services()])
+    service = re.sub(r"^slot00-(.*)-1$", r"\1", context.subject)
+    is_link = any(context.mentions("links", f'"{name}:{context.subject}"') for name in context.exited_services())
+    return is_added(context) and (f'"{service}"' in names or is_link)
+
+
+def is_edit_without_effect(context: Context, unobserved_keys: tuple[str, ...]) -> bool:
+    """The other fields report an edit that has not reached the instance, except for the keys that the probe cannot observe."""
+    return context.values == ("True", "False") and context.step.key not in unobserved_keys
+
+
+def lacks_rare_capabilities(context: Context) -> bool:
+    expected, actual = (int(value or "0", 16) for value in context.values)
+    if context.subject == "CapEff" and not is_root(context):
+        return actual == CAP_NET_BIND_SERVICE
+    return actual == expected & ~RARE_CAPABILITIES
+
+
+def is_restart_without_policy(context: Context) -> bool:
+    may_finish = context.subject.endswith(" 0") and not context.service.keys() & {"ports", "expose", "healthcheck"}
+    return context.difference.expected == "0" and not may_finish
+
+
+def shared_differences(page: str) -> list[NamedDifference]:
+    return [
+        NamedDifference(page, "tmpfs: has mode 1777 unless it sets one, and allows executing", "(mode|writable|allows programs) .*", is_tmpfs_default),
+        NamedDifference(page, "/dev/shm: allows executing", "allows programs /dev/shm"),
+        NamedDifference(page, "without shm_size can use half of the memory", "size /dev/shm", lambda it: "shm_size" not in it.service),
+        NamedDifference(page, "Secret or config without a file: has mode 644 unless it sets", "(mode|writable) .*", has_default_mode),
+        NamedDifference(page, "Secret that is listed twice: appears at both targets", "content .*", is_listed_twice),
+        NamedDifference(KEY_TABLE, "An alias is not limited to its network", "name .*", is_alias),
+    ]
 
 
 # fmt: off
-NAMED = [
-    NamedDifference("development", DEVELOPMENT_HELP, "Additional variables: TERM, CANTAL_PATH, VAGGA_COMMAND, VAGGA_SUBCOMMAND, and the host's",
-                    r"variable (TERM|CANTAL_PATH|VAGGA_(SUB)?COMMAND|\w*(CERT|CA_?(INFO|BUNDLE))\w*)", is_added),
-    NamedDifference("development", TABLE, "On [`127.0.0.1`, and not below 1024]", "public port .*", is_loopback_port),
-    NamedDifference("development", TABLE, "Ignored, except for `ulimits` and `replicas: 0`", "instances", has_replicas),
-    NamedDifference("development", TABLE, "Apply, with `ulimits` and `read_only` | Ignored", "writable .*|content (/tmp|/data|/var/.*)",
-                    lambda _, service: service.get("read_only") is True),
-    NamedDifference("development", DEVELOPMENT_HELP, "Non-root user with a writable project mount: the user and root trade places as file owners",
-                    "owner .*|(writable|content) /uploads", lambda _, service: mentions(service, "volumes", "/uploads")),
-    NamedDifference("development", DEVELOPMENT_HELP, "Private file: a non-root user gets its own copy of a read-only mount or secret",
-                    "(owner|content) (/run/secrets/from_file|/etc/secret)", lambda difference, _: difference.expected in ("0:0", "unreadable")),
-    NamedDifference("production", PRODUCTION_HELP, "Additional variables: TERM, CANTAL_PATH, LITHOS_NAME and LITHOS_CONFIG",
-                    "variable (TERM|CANTAL_PATH|LITHOS_NAME|LITHOS_CONFIG)", is_added),
-    NamedDifference("production", TABLE, "Only domains and [the sandbox's ports]", "local port .*"),
-    NamedDifference("production", TABLE, "They run as the calling user", "status NoNewPrivs", lambda difference, _: difference.actual == "1"),
-    NamedDifference("production", TABLE, "root, or the service's user if the mount is writable", "(owner|writable|content) /uploads"),
-    NamedDifference("production", "docs/deploy.md", "Any other service restarts when it exits", "restarts .*", is_restart_without_policy),
-]
+NAMED = {
+    "development": [
+        *shared_differences(DEVELOPMENT_HELP),
+        NamedDifference(DEVELOPMENT_HELP, "Additional variables: TERM, CANTAL_PATH, VAGGA_COMMAND, VAGGA_SUBCOMMAND, and the host's",
+                        r"variable (TERM|CANTAL_PATH|VAGGA_(SUB)?COMMAND|\w*(CERT|CA_?(INFO|BUNDLE))\w*)", is_added),
+        NamedDifference(DEVELOPMENT_HELP, "root: has nearly all capabilities of its user namespace, unless the service has cap_drop",
+                        "status Cap(Eff|Bnd)", lambda it: "cap_drop" not in it.service and (is_root(it) or it.subject == "CapBnd")),
+        NamedDifference(DEVELOPMENT_HELP, "Without `user`, it lacks the image's supplementary groups",
+                        "groups", lambda it: is_root(it) and "user" not in it.service and "group_add" not in it.service),
+        NamedDifference(DEVELOPMENT_HELP, "Host names: also resolve for an exited service", "name .*", is_name_of_exited_service),
+        NamedDifference(DEVELOPMENT_HELP, "as PROJECT-SERVICE-1 despite a container_name", "name .*", is_replaced_container_name),
+        NamedDifference(DEVELOPMENT_HELP, "Edit without an effect in development", "replaced by edit",
+                        lambda it: is_edit_without_effect(it, LIFECYCLE_KEYS)),
+        NamedDifference(DEVELOPMENT_HELP, "Non-root user with a writable project mount: the user and root trade places as file owners",
+                        "(owner|writable) .*|content /uploads", lambda it: it.mentions("volumes", "/uploads") and not is_root(it)),
+        NamedDifference(DEVELOPMENT_HELP, "Private file: a non-root user gets its own copy of a read-only mount or secret",
+                        "(owner|content) .*", lambda it: belongs_to_user(it, "from_file")),
+        NamedDifference(TABLE, "On [`127.0.0.1`, and not below 1024]", "public port .*", is_loopback_port),
+        NamedDifference(TABLE, "Ignored, except for `ulimits` and `replicas: 0`", "instances", has_replicas),
+        NamedDifference(TABLE, "Apply, with `ulimits` and `read_only` | Ignored", "writable .*|content (/tmp|/data|/var/.*)",
+                        lambda it: it.service.get("read_only") is True),
+        NamedDifference(KEY_TABLE, "The output is stored on the host, even with the driver `none`", "logs"),
+    ],
+    "production": [
+        *shared_differences(PRODUCTION_HELP),
+        NamedDifference(PRODUCTION_HELP, "Additional variables: TERM, CANTAL_PATH, LITHOS_NAME and LITHOS_CONFIG",
+                        "variable (TERM|CANTAL_PATH|LITHOS_NAME|LITHOS_CONFIG)", is_added),
+        NamedDifference(PRODUCTION_HELP, "Such a secret belongs to the service's user",
+                        "(owner|writable) .*", lambda it: belongs_to_user(it, "from_variable")),
+        NamedDifference(PRODUCTION_HELP, "Secret file: belongs to the service's user",
+                        "(owner|content) .*", lambda it: belongs_to_user(it, "from_file")),
+        NamedDifference(PRODUCTION_HELP, "root lacks audit_write, mknod, net_raw and setfcap. Other users have net_bind_service",
+                        "status Cap(Eff|Bnd)", lacks_rare_capabilities),
+        NamedDifference(PRODUCTION_HELP, "root without `user`: lacks the image's supplementary groups",
+                        "groups", lambda it: is_root(it) and "user" not in it.service and "group_add" not in it.service),
+        NamedDifference(PRODUCTION_HELP, "ulimits.core of 0: is 1 byte", "limit core", lambda it: it.values == ("0 0", "1 1")),
+        NamedDifference(PRODUCTION_HELP, "also resolves despite a container_name", "name .*", is_replaced_container_name),
+        NamedDifference(PRODUCTION_HELP, "Service that exits: restarts after a failure", "restarts .*", is_restart_without_policy),
+        NamedDifference(TABLE, "`deploy` starts all, and fails unless all become healthy", "exit code 1[01] .*", lambda it: bool(it.exited_services())),
+        NamedDifference(TABLE, "Only domains and [the sandbox's ports]", "local port .*"),
+        NamedDifference(TABLE, "They run as the calling user", "status NoNewPrivs", lambda it: it.difference.actual == "1"),
+        NamedDifference(TABLE, "root, or the service's user if the mount is writable", "(owner|writable|content) /uploads"),
+    ],
+}
 # fmt: on
 
 
 def manual_problems() -> list[str]:
-    missing = [named for named in NAMED if named.quote not in " ".join((SOURCE / named.page).read_text().split())]
+    entries = [named for entries in NAMED.values() for named in entries]
+    pages = {page: " ".join((SOURCE / page).read_text().split()) for page in {named.page for named in entries}}
+    missing = [named for named in entries if named.quote not in pages[named.page]]
     return [f'{named.page} does not contain "{named.quote}"; update the entry in differences.py, or remove it' for named in missing]
 
 
-def unnamed_differences(tool: str, case: Case, step: int, expected: Observation, actual: Observation) -> list[Difference]:
+def without_named(differences: list[Difference], case: Case, step: int, docker: Observation) -> list[Difference]:
     services = document_at(case, step)["services"]
-    differences = []
-    for field in sorted(expected | actual):
-        difference = Difference(tool, step, field, expected.get(field), actual.get(field))
-        if difference.expected == difference.actual or is_consequence(field, expected, actual):
-            continue
-        rules = (named for named in NAMED if named.tool == tool and re.fullmatch(named.fields, f"{field.aspect} {field.subject}".strip()))
-        if not any(named.applies(difference, services.get(field.service, {})) for named in rules):
-            differences.append(difference)
-    return differences
+
+    def is_named(difference: Difference) -> bool:
+        context = Context(difference, services, case.steps[step], docker)
+        field = f"{difference.field.aspect} {difference.field.subject}".strip()
+        return any(re.fullmatch(named.fields, field) and named.applies(context) for named in NAMED[difference.tool])
+
+    return [difference for difference in differences if not is_named(difference)]
+
+
+def unnamed_differences(tool: str, case: Case, step: int, expected: Observation, actual: Observation) -> list[Difference]:
+    fields = [field for field in expected | actual if expected.get(field) != actual.get(field) and not is_consequence(field, expected, actual)]
+    differences = [Difference(tool, step, field, expected.get(field), actual.get(field)) for field in sorted(fields)]
+    return without_named(differences, case, step, expected)
 
 
 def is_consequence(field: Field, expected: Observation, actual: Observation) -> bool:

@@ -179,8 +179,8 @@ def dns_answers(probe: Probe, server: str, name: str, record_type: int) -> list[
     return answers
 
 
-def host_names(document: Document, slot: str) -> list[str]:
-    names = {"internet.test", "private.test", f"{slot}-{next(iter(document['services']))}-1"}
+def host_names(document: Document, slot: str, project: str) -> list[str]:
+    names = {"internet.test", "private.test", f"{project}-{next(iter(document['services']))}-1"}
     for name, service in document["services"].items():
         names |= {name, service.get("hostname", name), service.get("container_name", name).replace("slot00", slot)}
         names |= {*service.get("extra_hosts", {}), *(link.rpartition(":")[2] for link in service.get("links", []))}
@@ -194,7 +194,7 @@ def identity(response: bytes | None) -> str | None:
     return match[1].decode() if match else None
 
 
-def observe_names(probe: Probe, document: Document, slot: str) -> Iterator[tuple[str, str, str]]:
+def observe_names(probe: Probe, document: Document, slot: str, project: str) -> Iterator[tuple[str, str, str]]:
     """Resolves each name as a C library does, and reports which services respond there."""
     resolver = probe.text("read /etc/resolv.conf")
     for keyword in ("search", "options"):
@@ -203,23 +203,23 @@ def observe_names(probe: Probe, document: Document, slot: str) -> Iterator[tuple
     server = [*re.findall(r"^nameserver (\S+)", resolver, re.MULTILINE), "127.0.0.1"][0]
     hosts = [line.lower().split() for line in probe.text("read /etc/hosts").splitlines() if re.match(r"\d+\.", line)]
     responders: dict[str, str] = {}
-    for name in host_names(document, slot):
+    for name in host_names(document, slot, project):
         addresses = [line[0] for line in hosts if name.lower() in line[1:]]
         addresses = addresses or [socket.inet_ntoa(answer) for answer in dns_answers(probe, server, name, 1)]
         for address in set(addresses) - set(responders):
             is_foreign = address.startswith(("192.0.2.", "198.51.100."))
             responders[address] = address if is_foreign else identity(probe.request(f"get {address}")) or "no response"
         if addresses:
-            yield "name", name, " ".join(sorted({responders[address] for address in addresses}))
+            yield "name", name.replace(project, slot), " ".join(sorted({responders[address] for address in addresses}))
         if addresses and name in document["services"] and name != probe.service:
             reverse_name = ".".join(reversed(addresses[0].split("."))) + ".in-addr.arpa"
-            if any(line[0] == addresses[0] for line in hosts) or dns_answers(probe, server, reverse_name, 12):
+            if dns_answers(probe, server, reverse_name, 12):
                 yield "reverse lookup", name, "resolves"
 
 
-def observe_service(probe: Probe, document: Document, slot: str) -> Observation:
+def observe_service(probe: Probe, document: Document, slot: str, project: str) -> Observation:
     service = document["services"].get(probe.service, {})
-    facts = [*observe_process(probe, service), *observe_files(probe, service), *observe_names(probe, document, slot)]
+    facts = [*observe_process(probe, service), *observe_files(probe, service), *observe_names(probe, document, slot, project)]
     return {Field(probe.service, aspect, subject.replace(slot, "slot00")): value.replace(slot, "slot00") for aspect, subject, value in facts}
 
 

@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from .cases import Case, Document, Step, document_at
-from .differences import Difference, unnamed_differences
+from .differences import Difference, unnamed_differences, without_named
 from .observation import TIMEOUT_SCALE, Field, Observation, Probe, leave_files, observe_service, ready_probes
 from .spelling import SYNTAX_STYLES, files_at, fingerprint
 from .tools import Development, Docker, Result, Slots, Tool
@@ -112,7 +112,7 @@ class Run:
         for name, count in Counter(probe.service for probe in instances).items():
             observation[Field(name, "instances")] = str(count)
             observation[Field(name, "replaced", f"by {step.operation}")] = str(first[name] not in self.previous)
-            observation |= observe_service(first[name], self.document, self.tool.slot)
+            observation |= observe_service(first[name], self.document, self.tool.slot, self.tool.project_name())
             service = self.document["services"].get(name, {})
             for other, options in service.get("depends_on", {}).items():
                 is_new = other in first and first[name] not in self.previous and step.operation in ("up", "edit", "release")
@@ -277,7 +277,8 @@ class Comparer:
                 break
             if result.returncode != 0:
                 command = Field("", "exit code", f"{result.returncode} in {run.case.steps[index].operation}")
-                outcome.differences.append(Difference(run.tool.name, index, command, "success", summarize(result.stdout)))
+                failure = Difference(run.tool.name, index, command, "success", " ".join(result.stdout.split())[-1000:])
+                outcome.differences += without_named([failure], run.case, index, expected)
                 break
             actual, differences = self.settle(run, index, expected)
             known = {difference.field for difference in outcome.differences}

@@ -24,6 +24,7 @@ CLUSTER = Path(os.environ.get("CLUSTER", "."))
 HOST_ADDRESS = "203.0.113.2"
 SERVER_ADDRESS = "10.77.0.11"
 WORKSTATION_USER = 23457
+UNTRACKED_FILES = (".env", "secret.txt")
 Result = subprocess.CompletedProcess[str]
 
 
@@ -89,6 +90,9 @@ class Tool:
         for name in self.files.keys() - files.keys():
             (self.directory / name).unlink()
         self.files = files
+
+    def project_name(self) -> str:
+        return self.slot
 
     def command(self, *arguments: str) -> Result:
         raise NotImplementedError
@@ -213,7 +217,10 @@ class Production(Development):
         self.application = ""
         self.has_domain = False
         self.has_release = False
-        self.stored_variables = ""
+        self.stored_files: dict[str, str] = {}
+
+    def project_name(self) -> str:
+        return self.application
 
     def command(self, *arguments: str) -> Result:
         return self.workstation("vagga", arguments[0], "--on", self.application, *arguments[1:])
@@ -223,8 +230,10 @@ class Production(Development):
             self.has_domain = any("ports" in service for service in document["services"].values())
             self.application = self.applications.take(self.has_domain)
         self.write_deploy_file()
-        if (result := self.store_variables()) and result.returncode != 0:
-            return result
+        self.write_file(self.directory / ".gitignore", "".join(f"{name}\n" for name in UNTRACKED_FILES))
+        for name in UNTRACKED_FILES:
+            if self.files.get(name) != self.stored_files.get(name) and name in self.files and (result := self.store(name)).returncode != 0:
+                return result
         require(self.workstation("sh", "-c", "git init -q --template= && git add -A && git commit -q --allow-empty -m Release"))
         result = self.command("deploy", "--yes", "--wait", f"{120 * TIMEOUT_SCALE}s")
         self.has_release |= not self.is_stop(result)
@@ -240,15 +249,13 @@ class Production(Development):
             lines.insert(0, "mounts: {./uploads: data}")
         self.write_file(path, "".join(f"{line}\n" for line in lines))
 
-    def store_variables(self) -> Result | None:
-        """Makes the case's `.env` the production version. The workstation's file gets other values, which no service may see."""
-        variables = self.files.get(".env", "")
-        if variables in ("", self.stored_variables):
-            return None
-        self.stored_variables = variables
-        self.write_file(self.root / "production.env", variables)
-        self.write_file(self.directory / ".env", variables.replace("=", "=workstation-"))
-        self.write_file(self.directory / ".gitignore", ".env\n")
+    def store(self, name: str) -> Result:
+        """Makes the case's file the production version. The workstation's `.env` gets other values, which no service may see."""
+        content = self.stored_files[name] = self.files[name]
+        if name != ".env":
+            return self.workstation("sh", "-c", f"exec vagga secret --on {self.application} --file {name} <{name}")
+        self.write_file(self.root / "production.env", content)
+        self.write_file(self.directory / ".env", content.replace("=", "=workstation-"))
         return self.command("secret", "--env-file", str(self.root / "production.env"), "--as", ".env")
 
     def observe_ports(self, document: Document) -> Observation:
