@@ -79,7 +79,8 @@ def search(comparer: Comparer, name: str, options: argparse.Namespace, found: di
             case, outcome = results[0]
             verdicts[outcome.verdict] += 1
             examples = [(variant, difference) for variant, result in results for difference in result.differences]
-            print(f"{name}, seed {case.seed}: {outcome.verdict}{', DIFFERS' * bool(examples)} {outcome.reason}".strip())
+            kinds = sorted({difference.kind.partition(": ")[2] for _, difference in examples})
+            print(f"{name}, seed {case.seed}: {outcome.verdict}", *[f"with differences {kinds}"] * bool(kinds), outcome.reason)
             for variant, difference in examples:
                 if difference.kind not in found or difference.step < found[difference.kind][1].step:
                     found[difference.kind] = (variant, difference)

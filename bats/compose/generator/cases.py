@@ -198,6 +198,10 @@ def document_at(case: Case, index: int) -> Document:
     return document
 
 
+def has_replicas(service: Document) -> bool:
+    return "scale" in service or "replicas" in service.get("deploy", {})
+
+
 def complete(document: Document, release: int) -> None:
     """Adds the images, the identities of the probes, and everything that a key refers to."""
     services = document["services"]
@@ -211,7 +215,7 @@ def complete(document: Document, release: int) -> None:
         if re.search('"(inline|from_variable)"', json.dumps(service)):
             service.pop("read_only", None)
         # Replicas cannot share a host port or a container name.
-        if "scale" in service or "replicas" in service.get("deploy", {}):
+        if has_replicas(service):
             service.pop("ports", None)
             service.pop("container_name", None)
         service.setdefault("environment", {})["PROBE"] = f"slot00/{name}"

@@ -6,7 +6,7 @@ import re
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from .cases import Case, Document, Step, document_at
+from .cases import Case, Document, Step, document_at, has_replicas
 from .observation import Field, Observation
 from .schema import SOURCE
 from .vocabulary import SERVICE_NAMES
@@ -108,10 +108,6 @@ def is_loopback_port(context: Context) -> bool:
     return context.difference.actual is None and not context.mentions("ports", rf"0\.0\.0\.0:\d+:{context.subject}\b")
 
 
-def has_replicas(context: Context) -> bool:
-    return "scale" in context.service or "replicas" in context.service.get("deploy", {})
-
-
 def is_root(context: Context) -> bool:
     return context.docker_value("user").startswith("0:")
 
@@ -145,7 +141,20 @@ def belongs_to_user(context: Context, source: str) -> bool:
     return context.difference.expected in ("unreadable", "0")
 
 
-def is_alias(context: Context) -> bool:
+def has_owner(context: Context) -> bool:
+    """Docker gives such a file to the service's user instead. Ours must have the declared IDs."""
+    files = [file for file in context.granted_files("inline", "from_variable") if file.keys() & {"uid", "gid"}]
+    if not files or not ("user" in context.service or context.mentions("image", "custom")):
+        return False
+    return context.difference.field.aspect != "owner" or any(context.values[1] == f"{file.get('uid', 0)}:{file.get('gid', 0)}" for file in files)
+
+
+def is_link_alias(context: Context) -> bool:
+    links = [link for service in context.services.values() for link in service.get("links", [])]
+    return is_added(context) and any(link.endswith(f":{context.subject}") for link in links)
+
+
+def is_network_alias(context: Context) -> bool:
     attachments = [options or {} for service in context.services.values() for options in service.get("networks", {}).values()]
     return is_added(context) and any(context.subject in options.get("aliases", []) for options in attachments)
 
@@ -157,8 +166,7 @@ def is_replaced_container_name(context: Context) -> bool:
 def is_name_of_exited_service(context: Context) -> bool:
     names = json.dumps([[name, context.services[name]] for name in context.exited_services()])
     service = re.sub(r"^slot00-(.*)-1$", r"\1", context.subject)
-    is_link = any(context.mentions("links", f'"{name}:{context.subject}"') for name in context.exited_services())
-    return is_added(context) and (f'"{service}"' in names or is_link)
+    return is_added(context) and f'"{service}"' in names
 
 
 def is_edit_without_effect(context: Context, unobserved_keys: tuple[str, ...]) -> bool:
@@ -185,7 +193,7 @@ def shared_differences(page: str) -> list[NamedDifference]:
         NamedDifference(page, "without shm_size can use half of the memory", "size /dev/shm", lambda it: "shm_size" not in it.service),
         NamedDifference(page, "Secret or config without a file: has mode 644 unless it sets", "(mode|writable) .*", has_default_mode),
         NamedDifference(page, "Secret that is listed twice: appears at both targets", "content .*", is_listed_twice),
-        NamedDifference(KEY_TABLE, "An alias is not limited to its network", "name .*", is_alias),
+        NamedDifference(page, "uid and gid of a secret or config: also apply if the service has a user", "(owner|content|writable) .*", has_owner),
     ]
 
 
@@ -200,6 +208,8 @@ NAMED = {
         NamedDifference(DEVELOPMENT_HELP, "Without `user`, it lacks the image's supplementary groups",
                         "groups", lambda it: is_root(it) and "user" not in it.service and "group_add" not in it.service),
         NamedDifference(DEVELOPMENT_HELP, "Host names: also resolve for an exited service", "name .*", is_name_of_exited_service),
+        NamedDifference(DEVELOPMENT_HELP, "for an alias on another network", "name .*", is_network_alias),
+        NamedDifference(DEVELOPMENT_HELP, "Alias of a link: resolves for every service that reaches the target", "name .*", is_link_alias),
         NamedDifference(DEVELOPMENT_HELP, "as PROJECT-SERVICE-1 despite a container_name", "name .*", is_replaced_container_name),
         NamedDifference(DEVELOPMENT_HELP, "Edit without an effect in development", "replaced by edit",
                         lambda it: is_edit_without_effect(it, LIFECYCLE_KEYS)),
@@ -208,7 +218,7 @@ NAMED = {
         NamedDifference(DEVELOPMENT_HELP, "Private file: a non-root user gets its own copy of a read-only mount or secret",
                         "(owner|content) .*", lambda it: belongs_to_user(it, "from_file")),
         NamedDifference(TABLE, "On [`127.0.0.1`, and not below 1024]", "public port .*", is_loopback_port),
-        NamedDifference(TABLE, "Ignored, except for `ulimits` and `replicas: 0`", "instances", has_replicas),
+        NamedDifference(TABLE, "Ignored, except for `ulimits` and `replicas: 0`", "instances", lambda it: has_replicas(it.service)),
         NamedDifference(TABLE, "Apply, with `ulimits` and `read_only` | Ignored", "writable .*|content (/tmp|/data|/var/.*)",
                         lambda it: it.service.get("read_only") is True),
         NamedDifference(KEY_TABLE, "The output is stored on the host, even with the driver `none`", "logs"),
@@ -227,6 +237,14 @@ NAMED = {
                         "groups", lambda it: is_root(it) and "user" not in it.service and "group_add" not in it.service),
         NamedDifference(PRODUCTION_HELP, "ulimits.core of 0: is 1 byte", "limit core", lambda it: it.values == ("0 0", "1 1")),
         NamedDifference(PRODUCTION_HELP, "also resolves despite a container_name", "name .*", is_replaced_container_name),
+        NamedDifference(PRODUCTION_HELP, "Alias: resolves for every service that reaches its owner",
+                        "name .*", lambda it: is_network_alias(it) or is_link_alias(it)),
+        NamedDifference(PRODUCTION_HELP, "argv[0]: is the absolute path of the program",
+                        "arguments", lambda it: it.values[0] == str(it.values[1]).replace('["/bin/sh"', '["sh"')),
+        NamedDifference(PRODUCTION_HELP, "read_only: /tmp stays writable",
+                        "(writable|content) /tmp", lambda it: it.service.get("read_only") is True),
+        NamedDifference(PRODUCTION_HELP, "Edit of a label, an alias or a container_name: the instance is not replaced", "replaced by edit",
+                        lambda it: is_edit_without_effect(it, (*LIFECYCLE_KEYS, "cpus", "mem_limit", "pids_limit"))),
         NamedDifference(PRODUCTION_HELP, "Service that exits: restarts after a failure", "restarts .*", is_restart_without_policy),
         NamedDifference(TABLE, "`deploy` starts all, and fails unless all become healthy", "exit code 1[01] .*", lambda it: bool(it.exited_services())),
         NamedDifference(TABLE, "Only domains and [the sandbox's ports]", "local port .*"),
@@ -270,7 +288,7 @@ def is_consequence(field: Field, expected: Observation, actual: Observation) -> 
     def differs(aspect: str) -> bool:
         return any(name.aspect == aspect and name.service == field.service and expected.get(name) != actual.get(name) for name in expected | actual)
 
-    if field.aspect in ("instances", "replaced") and differs("restarts") or field.aspect in ("signal", "content") and differs("replaced"):
+    if field.aspect in ("instances", "replaced") and differs("restarts") or field.aspect in ("signal", "content", "waited for health") and differs("replaced"):
         return True
     if field.aspect == "restarts":
         return False

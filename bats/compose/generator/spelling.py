@@ -88,12 +88,12 @@ class Speller:
         """Returns the text after a key's colon or an item's dash."""
         is_nested = isinstance(value, dict | list) and value
         if not is_nested or (len(indent) > 4 and self.uses("flow", place, 70)):
-            text = self.inline(value, place)
+            text = self.inline(value, place) if value != "-" else '"-"'
             if text[-1] in "\"']}" and self.uses("tight comments", place, 20):
                 text += "# note"
             elif self.uses("comments", place, 20):
                 text += "  # note: it's [here]"
-            return f" {text}\n" if text != "-" else ' "-"\n'
+            return f" {text}\n"
         lines = " &" + place[1:] + "\n" if isinstance(value, Anchored) else "\n"
         if isinstance(value, dict):
             return lines + "".join(f"{indent}{key}:{self.block(item, f'{place}.{key}', indent + '  ')}" for key, item in value.items())

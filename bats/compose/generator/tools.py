@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from . import vocabulary
-from .cases import Document
+from .cases import Document, has_replicas
 from .observation import TIMEOUT_SCALE, Observation, client_socket, identity, observe_ports, public_field, ready_probes
 
 CLUSTER = Path(os.environ.get("CLUSTER", "."))
@@ -227,9 +227,9 @@ class Production(Development):
 
     def up(self, document: Document) -> Result:
         if not self.application:
-            self.has_domain = any("ports" in service for service in document["services"].values())
+            self.has_domain = any("/udp" not in str(port) for service in document["services"].values() for port in service.get("ports", []))
             self.application = self.applications.take(self.has_domain)
-        self.write_deploy_file()
+        self.write_deploy_file(document)
         self.write_file(self.directory / ".gitignore", "".join(f"{name}\n" for name in UNTRACKED_FILES))
         for name in UNTRACKED_FILES:
             if self.files.get(name) != self.stored_files.get(name) and name in self.files and (result := self.store(name)).returncode != 0:
@@ -239,12 +239,16 @@ class Production(Development):
         self.has_release |= not self.is_stop(result)
         return result
 
-    def write_deploy_file(self) -> None:
+    def write_deploy_file(self, document: Document) -> None:
         """Answers the questions that every such project gets. The file accepts no difference."""
         path = self.directory / f"{self.application}.deploy.yaml"
-        lines = [line for line in (path.read_text() if path.exists() else "").splitlines() if not line.startswith(("compose:", "mounts:"))]
+        lines = [line for line in (path.read_text() if path.exists() else "").splitlines() if not line.startswith(("compose:", "instances:", "mounts:"))]
         if "compose.override.yaml" in self.files:
             lines.insert(0, "compose: {files: [compose.yaml, compose.override.yaml]}")
+        # A service with this policy would be a job, and the probe never finishes.
+        services = document["services"].items()
+        if counts := {name: 1 + has_replicas(service) for name, service in services if service.get("restart") == "no"}:
+            lines.insert(0, f"instances: {json.dumps(counts)}")
         if "uploads/logo.txt" in self.files:
             lines.insert(0, "mounts: {./uploads: data}")
         self.write_file(path, "".join(f"{line}\n" for line in lines))
