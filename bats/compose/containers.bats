@@ -14,6 +14,7 @@ load compare
     compare releases
 }
 
+# bats test_tags=long
 @test "users, limits, one-shot services and file times behave as under Docker Compose" {
     compare process
 }

@@ -12,10 +12,12 @@ load compare
     compare network
 }
 
+# bats test_tags=long
 @test "variables, secrets and edits of the Compose file behave as under Docker Compose" {
     compare variables
 }
 
+# bats test_tags=long
 @test "merged files, mounts and Dockerfiles behave as under Docker Compose" {
     compare semantics
 }

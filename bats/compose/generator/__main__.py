@@ -10,7 +10,6 @@ import json
 import os
 import re
 import sys
-import tempfile
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor, as_completed
 from pathlib import Path
@@ -93,7 +92,8 @@ def search(comparer: Comparer, name: str, options: argparse.Namespace, found: di
     cost = (cpu_seconds() - cpu_before) / max(len(cases), 1)
     docker_runs = comparer.oracle.run_count - runs_before
     print(f"{name}: {counts}; {cost:.2f} CPU seconds for each of {len(cases)} projects in this run, with {docker_runs} runs of Docker")
-    if 100 * verdicts["ran"] < options.min_ran * (verdicts["ran"] + verdicts["stopped"]) or (options.min_ran and not verdicts["ran"]):
+    ran = verdicts["ran"] + verdicts["ran after opening ports"]
+    if 100 * ran < options.min_ran * max(ran + verdicts["stopped"], 1):
         print(f"{name}: fewer than {options.min_ran}% of the valid projects ran")
         return False
     return True
@@ -120,13 +120,12 @@ def main() -> int:
         print(*problems, sep="\n")
         return int(bool(problems))
     found: dict[str, tuple[Case, Difference]] = {}
-    with tempfile.TemporaryDirectory() as scratch:
-        comparer = Comparer(options.cache or Path(scratch))
-        enough_ran = [search(comparer, name, options, found) for name in TOOLS if getattr(options, name)]
-        selected = [example for kind, example in found.items() if options.shrink and re.search(options.only, kind)]
-        with ThreadPoolExecutor(options.jobs) as pool:
-            for report in as_completed([pool.submit(shrink, comparer, case, difference, options.shrink) for case, difference in selected]):
-                print(report.result(), end="")
+    comparer = Comparer(options.cache)
+    enough_ran = [search(comparer, name, options, found) for name in TOOLS if getattr(options, name)]
+    selected = [example for kind, example in found.items() if options.shrink and re.search(options.only, kind)]
+    with ThreadPoolExecutor(options.jobs) as pool:
+        for report in as_completed([pool.submit(shrink, comparer, case, difference, options.shrink) for case, difference in selected]):
+            print(report.result(), end="")
     print(f"{len(found)} kinds of unnamed difference", *sorted(found), sep="\n  ")
     return int(bool(found) or not all(enough_ran))
 

@@ -14,8 +14,8 @@ Document = dict[str, Any]
 SERVICE_PREFIX = "services.*."
 FIRST_PORT = 20000
 VARIANT_COUNT = 3
-# Every fifth seed adds the next key of the schema.
-RARE_KEY_PERIOD = 5
+# Every seventh seed adds the next key of the schema.
+RARE_KEY_PERIOD = 7
 # The probability of each way to write a project. spelling.py describes them.
 STYLES = {"short": 0.7, "flow": 0.6, "quotes": 0.5, "comments": 0.3, "tight comments": 0.05, "defaults": 0.2, "anchors": 0.3}
 STYLES |= {"override": 0.2, "extends": 0.15, "include": 0.1}
@@ -52,6 +52,9 @@ class Case:
     steps: tuple[Step, ...]
     styles: frozenset[str]
     typing_error: TypingError | None
+
+    def __hash__(self) -> int:
+        return self.seed
 
 
 def values_of(path: str) -> list[Any]:

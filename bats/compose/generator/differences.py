@@ -77,8 +77,8 @@ class Context:
         files = []
         for section, directory in (("secrets", "/run/secrets"), ("configs", "/")):
             for entry in self.service.get(section, []):
-                file = entry if isinstance(entry, dict) else {"source": entry}
-                if file["source"] in sources and posixpath.join(directory, file.get("target", file["source"])) == self.subject:
+                file: Document = entry if isinstance(entry, dict) else {"source": entry}
+                if file["source"] in sources and posixpath.join(directory, file.get("target") or file["source"]) == self.subject:
                     files.append(file)
         return files
 
@@ -188,7 +188,8 @@ def is_restart_without_policy(context: Context) -> bool:
 
 def shared_differences(page: str) -> list[NamedDifference]:
     return [
-        NamedDifference(page, "tmpfs: has mode 1777 unless it sets one, and allows executing", "(mode|writable|allows programs) .*", is_tmpfs_default),
+        NamedDifference(page, "tmpfs: has mode 1777 unless it sets one, and allows executing",
+                        "(mode|writable|allows programs) .*", is_tmpfs_default),
         NamedDifference(page, "/dev/shm: allows executing", "allows programs /dev/shm"),
         NamedDifference(page, "without shm_size can use half of the memory", "size /dev/shm", lambda it: "shm_size" not in it.service),
         NamedDifference(page, "Secret or config without a file: has mode 644 unless it sets", "(mode|writable) .*", has_default_mode),
@@ -221,7 +222,8 @@ NAMED = {
         NamedDifference(TABLE, "Ignored, except for `ulimits` and `replicas: 0`", "instances", lambda it: has_replicas(it.service)),
         NamedDifference(TABLE, "Apply, with `ulimits` and `read_only` | Ignored", "writable .*|content (/tmp|/data|/var/.*)",
                         lambda it: it.service.get("read_only") is True),
-        NamedDifference(KEY_TABLE, "The output is stored on the host, even with the driver `none`", "logs"),
+        NamedDifference(KEY_TABLE, "`cpuset`, `cpu_quota`, `storage_opt` | No effect",
+                        "status Cpus_allowed_list", lambda it: "cpuset" in it.service),
     ],
     "production": [
         *shared_differences(PRODUCTION_HELP),
@@ -246,9 +248,12 @@ NAMED = {
         NamedDifference(PRODUCTION_HELP, "Edit of a label, an alias or a container_name: the instance is not replaced", "replaced by edit",
                         lambda it: is_edit_without_effect(it, (*LIFECYCLE_KEYS, "cpus", "mem_limit", "pids_limit"))),
         NamedDifference(PRODUCTION_HELP, "Service that exits: restarts after a failure", "restarts .*", is_restart_without_policy),
-        NamedDifference(TABLE, "`deploy` starts all, and fails unless all become healthy", "exit code 1[01] .*", lambda it: bool(it.exited_services())),
+        NamedDifference(TABLE, "`deploy` starts all, and fails unless all become healthy",
+                        "exit code 1[01] .*", lambda it: bool(it.exited_services())),
         NamedDifference(TABLE, "Only domains and [the sandbox's ports]", "local port .*"),
         NamedDifference(TABLE, "They run as the calling user", "status NoNewPrivs", lambda it: it.difference.actual == "1"),
+        NamedDifference(TABLE, "They run as the calling user",
+                        "status CapBnd", lambda it: not is_root(it) and int(it.values[1] or "0", 16) in (0, CAP_NET_BIND_SERVICE)),
         NamedDifference(TABLE, "root, or the service's user if the mount is writable", "(owner|writable|content) /uploads"),
     ],
 }
@@ -288,7 +293,9 @@ def is_consequence(field: Field, expected: Observation, actual: Observation) -> 
     def differs(aspect: str) -> bool:
         return any(name.aspect == aspect and name.service == field.service and expected.get(name) != actual.get(name) for name in expected | actual)
 
-    if field.aspect in ("instances", "replaced") and differs("restarts") or field.aspect in ("signal", "content", "waited for health") and differs("replaced"):
+    if field.aspect in ("instances", "replaced") and differs("restarts"):
+        return True
+    if field.aspect in ("signal", "content", "waited for health") and differs("replaced"):
         return True
     if field.aspect == "restarts":
         return False

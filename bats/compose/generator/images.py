@@ -10,11 +10,11 @@ from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
 sys.path.insert(0, str(HERE.parents[1] / "fixtures"))
-from oci import Layout, directory, entry, layer  # noqa: E402
+from oci import Layout, directory, entry, layer  # type: ignore[import-not-found]  # noqa: E402
 
 USERS = b"root:x:0:0::/root:/bin/sh\napp:x:1234:1234::/home/app:/bin/sh\nnobody:x:65534:65534::/:/bin/false\n"
 GROUPS = b"root:x:0:\nmedia:x:44:app\nstaff:x:50:\napp:x:1234:\nnogroup:x:65534:\n"
-SETTINGS = {
+SETTINGS: dict[str, dict[str, object]] = {
     "plain": {"Cmd": ["from-image"]},
     "custom": {"User": "app", "WorkingDir": "/srv", "StopSignal": "SIGUSR2", "Volumes": {"/var/cache": {}}},
 }

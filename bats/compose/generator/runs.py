@@ -195,7 +195,7 @@ class Oracle:
 
 @dataclass
 class Outcome:
-    """`verdict` is ran, stopped, invalid (Compose refuses the project), unverified (Compose cannot run it here) or broken."""
+    """`verdict` is ran, ran after opening ports, stopped, invalid (Compose refuses it), unverified (Compose cannot run it here) or broken."""
 
     verdict: str
     reason: str = ""
@@ -268,7 +268,8 @@ class Comparer:
             # Docker's daemon refuses some values that `config` accepts. It can also lack a feature, whatever the spelling.
             if run.case.typing_error and self.oracle.observations(dataclasses.replace(run.case, typing_error=None))[0]:
                 return invalid_outcome(run, error, result)
-        outcome = Outcome("ran" if observations else "unverified", error)
+            return Outcome("unverified", error)
+        outcome = Outcome("ran after opening ports" if run.tool.has_opened_ports else "ran", error)
         for index, expected in enumerate(observations):
             if index > 0:
                 result = run.perform(index, expected)

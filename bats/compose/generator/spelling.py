@@ -3,6 +3,7 @@
 Each choice depends only on the seed and on its place. Removing one key thus leaves the spelling of the others alone.
 """
 
+import functools
 import hashlib
 import json
 import re
@@ -153,6 +154,7 @@ def dockerfile(document: Document, release: int) -> str:
     return f"FROM plain{release} AS base\nARG FLAVOR=mild\n{run}\nFROM base\nENV STAGE=last\n"
 
 
+@functools.lru_cache(256)
 def files_at(case: Case, index: int) -> dict[str, str]:
     """Returns the project's files after the step `index`."""
     document = document_at(case, index)

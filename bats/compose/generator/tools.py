@@ -49,6 +49,10 @@ def workstation_process(launcher: str) -> tuple[int, dict[str, str]]:
     return process.pid, dict(re.findall("(.*?)=(.*)", process.stdout.read()))
 
 
+def web_ports(service: Document) -> list[int]:
+    return sorted(set(map(int, re.findall(r"\b(80|8000)\b(?!-)", json.dumps(service.get("ports"))))))
+
+
 def has_build(document: Document) -> bool:
     return any("build" in service for service in document["services"].values())
 
@@ -61,6 +65,7 @@ class Tool:
     public_address = HOST_ADDRESS
     # An instance that has not restarted after this time counts as stopped.
     restart_seconds = 2 * TIMEOUT_SCALE
+    has_opened_ports = False
 
     def __init__(self, slot: int) -> None:
         self.slot = f"slot{slot:02}"
@@ -187,22 +192,31 @@ class Applications:
                 self.refill()
             return self.unused[has_domain].pop()
 
+    def open_ports(self, name: str, ports: list[str]) -> None:
+        with self.lock:
+            path = CLUSTER / f"home/cluster/sandboxes/{name}.yaml"
+            path.write_text(path.read_text().replace("\napplication:\n", f"\napplication:\n  ports: {{{', '.join(ports)}}}\n"))
+            self.refill()
+
     def refill(self) -> None:
-        verwalter = [str(CLUSTER / "workstation/run"), "verwalter"]
+        """Also applies the changed sandboxes, and removes the retired applications."""
         for has_domain, names in self.unused.items():
             while len(names) < self.BATCH_SIZE:
                 name = f"app{os.getpid()}-{next(self.numbers)}"
-                require(execute([*verwalter, "new", name, "--no-apply", *["--domain", f"{name}.example.com"] * has_domain], CLUSTER / "home"))
+                require(self.verwalter("new", name, "--no-apply", *["--domain", f"{name}.example.com"] * has_domain))
                 names.append(name)
-        command = [*verwalter, "deploy", "--configuration", "cluster", "--to", "alpha", "--key", ".config/verwalter/owner"]
+        arguments = ["deploy", "--configuration", "cluster", "--to", "alpha", "--key", ".config/verwalter/owner"]
         while self.retired:
             name = self.retired.pop()
             (CLUSTER / f"home/cluster/sandboxes/{name}.yaml").unlink()
-            command += ["--remove", name]
-        result = execute(command, CLUSTER / "home")
+            arguments += ["--remove", name]
+        result = self.verwalter(*arguments)
         # Exit code 11 reports the broken release of a parallel case, after the change was installed.
         if result.returncode != 11:
             require(result)
+
+    def verwalter(self, *arguments: str) -> Result:
+        return execute([str(CLUSTER / "workstation/run"), "verwalter", *arguments], CLUSTER / "home")
 
 
 class Production(Development):
@@ -227,7 +241,7 @@ class Production(Development):
 
     def up(self, document: Document) -> Result:
         if not self.application:
-            self.has_domain = any("/udp" not in str(port) for service in document["services"].values() for port in service.get("ports", []))
+            self.has_domain = any(map(web_ports, document["services"].values()))
             self.application = self.applications.take(self.has_domain)
         self.write_deploy_file(document)
         self.write_file(self.directory / ".gitignore", "".join(f"{name}\n" for name in UNTRACKED_FILES))
@@ -235,18 +249,30 @@ class Production(Development):
             if self.files.get(name) != self.stored_files.get(name) and name in self.files and (result := self.store(name)).returncode != 0:
                 return result
         require(self.workstation("sh", "-c", "git init -q --template= && git add -A && git commit -q --allow-empty -m Release"))
-        result = self.command("deploy", "--yes", "--wait", f"{120 * TIMEOUT_SCALE}s")
+        result = self.deploy()
+        # The user follows the instruction to open the published ports, if nothing else has stopped the deployment.
+        ports = re.findall(r"ports: \{(\d+/\w+: .*)\}", result.stdout)
+        if self.is_stop(result) and ports and f": {len(ports)} problem" in result.stdout and not self.has_opened_ports:
+            self.has_opened_ports = True
+            self.applications.open_ports(self.application, ports)
+            result = self.deploy()
         self.has_release |= not self.is_stop(result)
         return result
 
+    def deploy(self) -> Result:
+        return self.command("deploy", "--yes", "--wait", f"{120 * TIMEOUT_SCALE}s")
+
     def write_deploy_file(self, document: Document) -> None:
-        """Answers the questions that every such project gets. The file accepts no difference."""
+        """Answers the questions about files, instances and the public port. The file accepts no difference."""
         path = self.directory / f"{self.application}.deploy.yaml"
-        lines = [line for line in (path.read_text() if path.exists() else "").splitlines() if not line.startswith(("compose:", "instances:", "mounts:"))]
+        text = path.read_text() if path.exists() else ""
+        lines = [line for line in text.splitlines() if not line.startswith(("compose:", "instances:", "mounts:", "ports:"))]
         if "compose.override.yaml" in self.files:
             lines.insert(0, "compose: {files: [compose.yaml, compose.override.yaml]}")
-        # A service with this policy would be a job, and the probe never finishes.
         services = document["services"].items()
+        if ports := {name: 80 for name, service in services if web_ports(service) == [80, 8000]}:
+            lines.insert(0, f"ports: {json.dumps(ports)}")
+        # A service with this policy would be a job, and the probe never finishes.
         if counts := {name: 1 + has_replicas(service) for name, service in services if service.get("restart") == "no"}:
             lines.insert(0, f"instances: {json.dumps(counts)}")
         if "uploads/logo.txt" in self.files:
@@ -282,7 +308,7 @@ class Production(Development):
 
     def remove_services(self) -> None:
         """The services keep running until the next batch of applications."""
-        if self.has_release:
+        if self.has_release or self.has_opened_ports:
             self.applications.retired.append(self.application)
         elif self.application:
             with self.applications.lock:
