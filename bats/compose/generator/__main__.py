@@ -92,6 +92,9 @@ def search(comparer: Comparer, name: str, options: argparse.Namespace, found: di
     cost = (cpu_seconds() - cpu_before) / max(len(cases), 1)
     docker_runs = comparer.oracle.run_count - runs_before
     print(f"{name}: {counts}; {cost:.2f} CPU seconds for each of {len(cases)} projects in this run, with {docker_runs} runs of Docker")
+    if verdicts["unverified"] > 1 + verdicts.total() // 10:
+        print(f"{name}: Docker Compose cannot run over 10% of the projects; see the lines with `unverified`")
+        return False
     ran = verdicts["ran"] + verdicts["ran after opening ports"]
     if 100 * ran < options.min_ran * max(ran + verdicts["stopped"], 1):
         print(f"{name}: fewer than {options.min_ran}% of the valid projects ran")

@@ -119,11 +119,15 @@ class Tool:
 class Docker(Tool):
     name = "docker"
     owner = 0
+    has_custom_network = False
 
     def command(self, *arguments: str) -> Result:
         return execute([os.environ["COMPOSE_PLUGIN"], *arguments], self.directory)
 
     def up(self, document: Document) -> Result:
+        if any(document.get("networks", {}).values()) and not self.has_custom_network:
+            self.has_custom_network = True
+            self.remove("networks", self.api("GET", "/networks"))
         # The newer Compose needs a newer buildx than Debian has. Debian's Compose builds without it.
         if has_build(document) and (result := execute(["docker", "compose", "build"], self.directory)).returncode != 0:
             return result
@@ -145,12 +149,16 @@ class Docker(Tool):
         return sorted(container["Labels"]["com.docker.compose.service"] for container in self.containers())
 
     def remove_services(self) -> None:
-        """Unlike `down`, this also removes what an edit has taken out of the project. The slot's next case reuses the default network."""
+        """Unlike `down`, this also removes what an edit has taken out of the project. The slot's next case reuses the plain networks."""
         for container in self.containers("?all=1"):
             self.api("DELETE", f"/containers/{container['Id']}?force=1&v=1")
-        for kind, objects in (("volumes", self.api("GET", "/volumes")["Volumes"]), ("networks", self.api("GET", "/networks"))):
-            for name in (each["Name"] for each in objects if each["Name"].startswith(self.slot) and each["Name"] != f"{self.slot}_default"):
-                self.api("DELETE", f"/{kind}/{name}")
+        self.remove("volumes", self.api("GET", "/volumes")["Volumes"])
+        networks = self.api("GET", "/networks")
+        self.remove("networks", [each for each in networks if self.has_custom_network or not each["Name"].startswith(f"{self.slot}_")])
+
+    def remove(self, kind: str, objects: list[Any]) -> None:
+        for name in (each["Name"] for each in objects if each["Name"].startswith(self.slot)):
+            self.api("DELETE", f"/{kind}/{name}")
 
 
 class Development(Tool):
