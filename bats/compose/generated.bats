@@ -52,4 +52,7 @@ generate() {
     for kind in "${kinds[@]}"; do
         grep -qF "  $kind" <<<"$output"
     done
+    # A published port stays closed without a question.
+    VAGGA_BIN=$VAGGA_FIXTURES/release-0.17.0/bin generate --seed 44 --development 0 --production 1 --shrink 0
+    grep -qF '  production: public port 8001' <<<"$output"
 }
