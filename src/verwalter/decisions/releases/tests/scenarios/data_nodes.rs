@@ -24,7 +24,7 @@ fn the_database_never_leaves_its_node() {
             .problems()
             .starts_with("Warning db: its data is on b, which is drained")
     );
-    assert_eq!(cluster.entry_names("b"), ["db", "dump"]);
+    assert_eq!(cluster.entry_names("b"), ["db", "dump", "report-scheduled"]);
     cluster.node("b").power_off();
     cluster.wait_minutes(60);
     assert_contains(cluster.problems(), "Error db: its data node b is unreachable");
@@ -221,7 +221,7 @@ fn only_the_volumes_in_use_are_required() {
 
 #[test]
 fn backups_fence_the_data_of_a_cluster_with_several_nodes() {
-    let mut cluster = running(shop(1));
+    let mut cluster = running(shop(1).without("report"));
     assert_eq!(
         (&cluster.role("b").data, cluster.role("b").waits_at_boot),
         (&None, false)

@@ -2,6 +2,9 @@
 
 use super::*;
 
+/// A single worker starts after a majority has stored its claim.
+const FIRST_STARTS: &str = "web on a, web on b, web on c, worker on a";
+
 /// Returns a cluster in which the migration of v2 runs on a, and takes `secs`.
 fn migrating(secs: u32) -> SimulatedCluster {
     let mut cluster = running(shop(1));
@@ -18,7 +21,10 @@ fn migrating(secs: u32) -> SimulatedCluster {
 fn the_first_deployment_starts_the_database_then_the_job_then_the_rest() {
     let mut cluster = SimulatedCluster::new();
     assert_eq!(cluster.deploy(shop(1)), Deployed);
-    assert_eq!(cluster.take_starts(), format!("db on b, migrate on a, {ROLLOUT}"));
+    assert_eq!(
+        cluster.take_starts(),
+        format!("db on b, migrate on a, {FIRST_STARTS}")
+    );
     assert_eq!(
         cluster.take_changes(),
         "migrate starts on a\nmigrate succeeded on a"
@@ -58,7 +64,7 @@ fn a_failed_first_deployment_can_be_retried() {
     assert_eq!(cluster.phase(), Some(ReleasePhase::Failed));
     cluster.retry();
     cluster.wait_for_phase(ReleasePhase::Deployed);
-    assert_eq!(cluster.take_starts(), format!("migrate on a, {ROLLOUT}"));
+    assert_eq!(cluster.take_starts(), format!("migrate on a, {FIRST_STARTS}"));
 }
 
 #[test]

@@ -142,7 +142,8 @@ fn a_reachable_node_forwards_for_ten_seconds_after_its_last_instance_has_left() 
     assert_eq!(cluster.weights("web"), "a=2 b=1");
     cluster.node("b").power_off();
     cluster.wait(1);
-    assert_eq!(cluster.weights("web"), "a=2");
+    assert_eq!(cluster.weights("web"), "a=2 b=0");
+    assert!(cluster.network().services["web"].nodes["b"].is_replaced);
 }
 
 #[test]

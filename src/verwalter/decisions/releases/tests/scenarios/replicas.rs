@@ -146,8 +146,8 @@ fn replicas_wait_for_their_dependencies_and_still_restart_one_at_a_time() {
         let mut db = replicated(image);
         db["after"] = json!(["second"]);
         db["traits"] = json!({"healthy_dependencies": ["second"]});
-        let first = json!({"image": image, "instances": 1});
-        let second = json!({"image": last, "instances": 1, "after": ["first"]});
+        let first = json!({"image": image, "instances": 1, "port": 80});
+        let second = json!({"image": last, "instances": 1, "port": 80, "after": ["first"]});
         json!({"processes": {"db": db, "first": first, "second": second}})
     };
     let mut cluster = Cluster::new();
@@ -273,8 +273,7 @@ fn the_next_replica_restarts_when_the_last_one_has_been_ready_for_five_seconds()
 #[test]
 fn only_a_change_of_the_replicated_service_waits_for_a_missing_replica() {
     let mut cluster = Cluster::new();
-    let release =
-        |db, web| json!({"processes": {"db": replicated(db), "web": {"image": web, "instances": 1}}});
+    let release = |db, web| json!({"processes": {"db": replicated(db), "web": {"image": web, "instances": 1, "port": 80}}});
     cluster.upload("two", release("one", "web.1"));
     cluster.run();
     cluster.node("c").power_off();
@@ -328,7 +327,7 @@ fn an_automatic_rollback_restarts_one_replica_at_a_time() {
     db["environ"] = json!({"A": "new"});
     cluster.upload(
         "two",
-        json!({"processes": {"db": db, "web": {"image": "web", "instances": 1}}, "rollback_on_errors": true}),
+        json!({"processes": {"db": db, "web": {"image": "web", "instances": 1, "port": 80}}, "rollback_on_errors": true}),
     );
     (0..20).for_each(|_| _ = cluster.step());
     cluster.conditions.crashing.insert("web".into());

@@ -251,13 +251,15 @@ fn a_service_spreads_out_again_a_minute_after_its_node_has_returned() {
 }
 
 #[test]
-fn a_single_instance_stays_when_its_former_node_returns() {
+fn a_single_worker_waits_for_its_node() {
     let mut cluster = running(shop(1));
     cluster.node("a").power_off();
     cluster.wait(3);
+    assert_contains(cluster.problems(), "Error worker: a is unreachable");
+    assert!(cluster.status.awaiting_node.contains("worker"));
     cluster.reconnect_nodes();
     cluster.wait_for_start("web on a");
-    assert_eq!(cluster.images("worker"), "b=worker.1");
+    assert_eq!(cluster.images("worker"), "a=worker.1");
 }
 
 #[test]
