@@ -63,6 +63,8 @@ for service in root member numeric; do observe "identity of $service" inside "$s
 observe 'groups of exec' inside member 'cat /media; grep Groups /proc/self/status | xargs'
 expect '770 1234:33 755 0:0 400 1234:1234 ran token' \
     inside member 'echo $(stat -c "%a %u:%g" /scratch /script /run/secrets/token) $(/script) $(cat /run/secrets/token)'
+if [ "$tool" = production ]; then project=shop; else project=project; fi
+expect yes succeeds inside root "nslookup -type=a $project-member-1"
 observe 'groups of a one-off command' compose run -T member cat /media
 # The variables that name a CA bundle depend on the certificates of the host.
 differs vagga 'Additional variables' 's/.*/CANTAL_PATH & TERM VAGGA_COMMAND VAGGA_SUBCOMMAND/' \
@@ -89,6 +91,7 @@ expect 'one one 1' inside numeric "$collected"
 sleep 1
 expect 1 inside numeric 'wc -l </public/once'
 echo two | tee app/static/copied site/mounted >/dev/null
+if [ "$tool" = production ]; then echo 'ignore: ["one-shot:once"]' >>shop.deploy.yaml; fi
 step compose rebuild collect
 await 'two two 2' inside numeric "$collected"
 
