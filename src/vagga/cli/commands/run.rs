@@ -51,7 +51,7 @@ pub const REMOTE: BuiltinCommand = BuiltinCommand::new(
     "Run a program in a new container with the variables and volumes of a service",
     &Handler::Standalone(run_remotely),
 )
-.examples(&["vagga run --on shop web sh"])
+.examples(&["vagga run --on shop web sh", "vagga run --on shop JOB"])
 .details("\nThe options for builds, mounts, ports, host names and -d are refused with --on.\n");
 
 fn run(project: &VaggaProject, globals: &VaggaGlobalOptions, options: Options) -> Result<u8, VaggaError> {
