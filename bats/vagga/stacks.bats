@@ -467,7 +467,7 @@ YAML
         run ! vagga exec db true
         echo "ignore-unsupported: [$key:db]" > .vagga.settings.yaml
         run -0 vagga up -d
-        contains "$output" "$key:db is ignored"
+        contains "$output" "$key:db turns this hook off"
         vagga exec db true
         vagga down
     done

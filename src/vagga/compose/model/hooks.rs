@@ -37,7 +37,7 @@ pub(super) fn remove_ignored(name: &str, item: &mut ComposeYamlNode, context: &I
         }) {
             let location = hook.location;
             context.warn(format!(
-                "{location}: this hook does not run, because {entry} is ignored; remove that entry to run it"
+                "{location}: the entry {entry} turns this hook off; remove that entry to run the hook"
             ));
         }
     }

@@ -105,7 +105,7 @@ pub fn follow_owners(processes: &mut [PlannedReleaseProcess], config: &Applicati
         .iter_mut()
         .filter(|process| !config.instances.contains_key(&process.name))
     {
-        if let Some(owner) = &step.info.pre_start_of {
+        if let (Some(owner), Some(_)) = (&step.info.pre_start_of, &step.compose) {
             step.release.instances = deployed.contains(owner).into();
         }
     }
