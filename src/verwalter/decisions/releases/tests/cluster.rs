@@ -99,7 +99,12 @@ impl StickyPlacer<'_> {
             if counts.iter().sum::<u32>() < request.instances {
                 *counts.iter_mut().min().unwrap() += 1;
             } else {
-                *counts.iter_mut().max().unwrap() -= 1;
+                // An instance that has returned to its origin stays.
+                let state = json!(self.input.previous.state);
+                let origin = state["home"]["origins"][&request.service].as_str();
+                let hosts = request.hosts.iter().zip(&mut counts);
+                let fullest = hosts.max_by_key(|(host, count)| (**count, origin != Some(host.as_str())));
+                *fullest.unwrap().1 -= 1;
             }
         }
         let placed = request.hosts.iter().cloned().zip(counts);

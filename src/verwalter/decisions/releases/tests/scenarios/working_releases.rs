@@ -46,7 +46,7 @@ fn a_public_service_or_its_backend_that_crashes_is_rolled_back_with_the_backup_i
 #[test]
 fn a_node_that_is_lost_during_the_rollout_causes_no_rollback() {
     let mut cluster = running_with_backups();
-    cluster.upload(shop(2));
+    cluster.upload(shop(2).with("worker", json!({"instances": 2})));
     cluster.wait_for_start("web on a");
     cluster.node("a").power_off();
     cluster.wait_for_phase(ReleasePhase::Deployed);
