@@ -27,7 +27,6 @@ commands:
       # compose.yaml:22: ports: host port 80 was changed to 8082, because ports below 1024 require root
       # compose.yaml:29: volumes: ~/.aws is outside the project and is not mounted; to allow it, add `external-volumes: {NAME: ~/.aws}` to ~/.vagga.yaml
       # compose.yaml:30: volumes: uploads is not Docker's external volume, but a separate one that starts empty or with the image's files
-      # compose.yaml:19: logging has no effect in development
       # compose.yaml:40: deploy.replicas has no effect in development
       web: !Command
         container: web
@@ -50,7 +49,6 @@ commands:
           ip: 172.23.0.2
           ports: { 8082: 3000, 9090: 9090, 9091: 9091, 9229: 9229 }
           udp-ports: { 5353: 53 }
-      # compose.yaml:44: logging has no effect in development
       migrate: !Command
         container: web
         run: !Image { command: [npm, run, migrate], hide-project: true, map-user: true }
