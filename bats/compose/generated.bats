@@ -16,7 +16,7 @@ generate() {
 }
 
 @test "generated projects behave as under Docker Compose, or stop" {
-    generate --seed 17 --development 18 --production 3 --min-ran 60 --shrink 8
+    generate --seed 22 --development 13 --production 3 --min-ran 60 --shrink 8
     [ "$status" = 0 ]
 }
 

@@ -113,12 +113,19 @@ def is_root(context: Context) -> bool:
 
 
 def is_tmpfs_default(context: Context) -> bool:
-    """Docker's tmpfs gets the mode of its mount point if that exists, for example after a restart."""
     if (options := context.tmpfs_options()) is None:
         return False
     if context.difference.field.aspect == "allows programs":
         return context.difference.actual == "1"
     return "mode" not in options and context.difference.actual in ("1777", "1")
+
+
+def keeps_tmpfs_mode(context: Context) -> bool:
+    """Docker's tmpfs gets the mode of its mount point if that exists, as it does after a restart."""
+    mode = re.search(r'mode(?:=|": ")0?(\d+)', context.tmpfs_options() or "")
+    if not mode or context.difference.step == 0 or context.docker_value("mode", context.subject) != "755":
+        return False
+    return context.difference.field.aspect != "mode" or context.difference.actual == mode[1]
 
 
 def has_default_mode(context: Context) -> bool:
@@ -190,6 +197,7 @@ def shared_differences(page: str) -> list[NamedDifference]:
     return [
         NamedDifference(page, "tmpfs: has mode 1777 unless it sets one, and allows executing",
                         "(mode|writable|allows programs) .*", is_tmpfs_default),
+        NamedDifference(page, "It keeps its mode after a restart", "(mode|writable|content) .*", keeps_tmpfs_mode),
         NamedDifference(page, "/dev/shm: allows executing", "allows programs /dev/shm"),
         NamedDifference(page, "without shm_size can use half of the memory", "size /dev/shm", lambda it: "shm_size" not in it.service),
         NamedDifference(page, "Secret or config without a file: has mode 644 unless it sets", "(mode|writable) .*", has_default_mode),
@@ -208,6 +216,7 @@ NAMED = {
                         r"variable (TERM|CANTAL_PATH|VAGGA_(SUB)?COMMAND|\w*(CERT|CA_?(INFO|BUNDLE))\w*)", is_added),
         NamedDifference(DEVELOPMENT_HELP, "root: has nearly all capabilities of its user namespace, unless the service has cap_drop",
                         "status Cap(Eff|Bnd)", lambda it: "cap_drop" not in it.service and (is_root(it) or it.subject == "CapBnd")),
+        NamedDifference(DEVELOPMENT_HELP, "TERM with tty: is that of your shell", "variable TERM", lambda it: it.values[0] == "xterm"),
         NamedDifference(DEVELOPMENT_HELP, "Group 0: is not a supplementary group of root",
                         "groups", lambda it: is_root(it) and set(str(it.values[0]).split()) - {"0"} == set(str(it.values[1]).split())),
         NamedDifference(DEVELOPMENT_HELP, "Edit of a hostname, or of a name's owner: restarts all services",
@@ -245,6 +254,8 @@ NAMED = {
                         "time zone|variable TZ", lambda it: it.mentions("read_only", "true") and it.values in ((None, "JST-9"), ("JST-9", "UTC0"))),
         NamedDifference("docs/deploy.md", "gives the service the time zone of its node, unless the service sets `TZ`",
                         "time zone", lambda it: bool(it.docker_value("variable", "TZ"))),
+        NamedDifference("docs/deploy.md", "| A Compose `tmpfs` without a size | 1 GiB |",
+                        "size .*", lambda it: it.tmpfs_options() is not None and it.values[1] == str(1 << 30)),
         NamedDifference(PRODUCTION_HELP, "ulimits.core of 0: is 1 byte", "limit core", lambda it: it.values == ("0 0", "1 1")),
         NamedDifference(PRODUCTION_HELP, "also resolves despite a container_name", "name .*", is_replaced_container_name),
         NamedDifference(PRODUCTION_HELP, "Alias: resolves for every service that reaches its owner",

@@ -49,8 +49,9 @@ def workstation_process(launcher: str) -> tuple[int, dict[str, str]]:
     return process.pid, dict(re.findall("(.*?)=(.*)", process.stdout.read()))
 
 
-def web_ports(service: Document) -> list[int]:
-    return sorted(set(map(int, re.findall(r"\b(80|8000)\b(?!-)", json.dumps(service.get("ports"))))))
+def target_ports(service: Document) -> set[int]:
+    """Returns the container's side of the published TCP ports. A range counts as its last port."""
+    return set(map(int, re.findall(r"\b(22|80|800[01])\b(?!-)", json.dumps(service.get("ports")))))
 
 
 def has_build(document: Document) -> bool:
@@ -249,7 +250,7 @@ class Production(Development):
 
     def up(self, document: Document) -> Result:
         if not self.application:
-            self.has_domain = any(map(web_ports, document["services"].values()))
+            self.has_domain = any(target_ports(service) & {80, 8000} for service in document["services"].values())
             self.application = self.applications.take(self.has_domain)
         self.write_deploy_file(document)
         self.write_file(self.directory / ".gitignore", "".join(f"{name}\n" for name in UNTRACKED_FILES))
@@ -278,7 +279,7 @@ class Production(Development):
         if "compose.override.yaml" in self.files:
             lines.insert(0, "compose: {files: [compose.yaml, compose.override.yaml]}")
         services = document["services"].items()
-        if ports := {name: 80 for name, service in services if web_ports(service) == [80, 8000]}:
+        if ports := {name: 80 for name, service in services if 80 in target_ports(service) and len(target_ports(service)) > 1}:
             lines.insert(0, f"ports: {json.dumps(ports)}")
         # A service with this policy would be a job, and the probe never finishes.
         if counts := {name: 1 + has_replicas(service) for name, service in services if service.get("restart") == "no"}:
