@@ -317,7 +317,7 @@ mod tests {
             ("healthcheck: {retries: many}", "invalid number"),
             ("restart: on-failure:x", "invalid number"),
             ("tmpfs: [relative]", "must be absolute"),
-            ("tmpfs: [/a, /a]", "is defined twice"),
+            ("tmpfs: [/a, '/a:size=1m']", "is defined twice"),
         ] {
             let dir = sys::testing::TestTempDir::new();
             let text = format!("services:\n  web:\n    image: a\n    {key}\n");
