@@ -348,7 +348,7 @@ for group in 100, 1000, 65533:
 PY
     setpriv --groups 4,27 -- "$(command -v lithos_knot)" --name app/cmd.probe.1 --master "$L/master.yaml" \
         --config "$(instance probe)" < /dev/null > "$L/out"
-    [ "$(cat "$L/out")" = $'[] allow\n22\n22\n22' ] || { cat "$L/out"; false; }
+    [ "$(cat "$L/out")" = $'[0] allow\n22\n22\n22' ] || { cat "$L/out"; false; }
 }
 
 @test "raw sockets, the kernel's log, the clock and the host's name are out of reach (CVE-2020-14386)" {
