@@ -151,6 +151,10 @@ const PROJECT_PATH_JOIN_ALLOWLIST: ExemptFiles = &[
         "tests whether a mounted directory has files, and reads none",
     ),
     (
+        "vagga/deploy/deploy_file/mod.rs",
+        "reads the mode of a file that was just encrypted, and opens nothing",
+    ),
+    (
         "vagga/deploy/secrets/env_file_import.rs",
         "normalizes a command-line argument, and opens nothing",
     ),
@@ -309,6 +313,7 @@ const IN_PLACE_WRITE_ALLOWLIST: ExemptFiles = &[
         "vagga/deploy/lithos/mod.rs",
         "a folder that is renamed when it is whole",
     ),
+    ("lithos/tree/switch_requests.rs", "a mark without content"),
     ("verwalter/node/apply/records.rs", "a mark without content"),
     ("verwalter/node/backups/child.rs", "the kernel's own"),
     ("verwalter/node/builtin_templates/network.rs", "the kernel's own"),

@@ -72,6 +72,8 @@ workstation_write_scripts() {
 #!/bin/sh
 exec unshare --mount --propagation private sh -ec '
     for file in $2; do mount -n --bind "$CLUSTER/workstation/\$file" "/etc/\$file"; done
+    # As under udev, every user may open the tun device.
+    [ ! -c /dev/net/tun ] || { mount -n -t tmpfs -o mode=755 tun /dev/net; mknod -m 666 /dev/net/tun c 10 200; }
     exec env -i HOME="$CLUSTER/home" USER=$1 TERM="\${TERM:-dumb}" PATH="$CLUSTER/bin:/usr/bin:/bin:/usr/sbin:/sbin" \\
         TMPDIR="\${TMPDIR:-/tmp}" CURL_CA_BUNDLE="$CLUSTER/ca/root.pem" ${3:-} "\$@"' _ "\$@"
 SH

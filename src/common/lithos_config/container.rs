@@ -11,11 +11,11 @@ use crate::config::document::read_regular_file;
 use crate::config::keys::{HasConfigSchema, keys};
 use crate::config::schema::{ABSOLUTE, ConfigPathConstraint, MODE, RELATIVE, YamlMappingKeyConstraint};
 use crate::config::{ConfigKeyDefault, ConfigValueSchema};
-use crate::service::ServiceHook;
 use serde::de::{Deserialize, Deserializer};
 use serde_derive::{Deserialize, Serialize};
 use sys::path::ConfinedRootDir;
 
+use super::hook::ServiceHook;
 use super::ids::ID;
 use super::rlimits::RlimitConfig;
 use super::{IdMappingConfig, IoLimitsByPath, LithosConfigFileKind, POSITIVE_LIMIT, SIZE};

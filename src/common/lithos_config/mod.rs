@@ -13,6 +13,7 @@ pub mod application;
 pub mod backup;
 pub mod checkout;
 pub mod container;
+pub mod hook;
 pub mod ids;
 pub mod io;
 pub mod layers;

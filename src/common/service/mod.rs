@@ -24,7 +24,7 @@ pub use self::checks::{
 use self::command::RUN;
 pub use self::command::{CommandScriptOrArgv, CommonCommandOptions, ImageEntrypointOptions};
 pub use self::lifecycle::{
-    MAX_PERIOD, RestartRules, ServiceDependencies, ServiceHook, ServiceRestartPolicy, StopSettings,
+    MAX_PERIOD, RestartRules, ServiceDependencies, ServiceRestartPolicy, StopSettings,
 };
 pub use self::network::ServiceNetworkConfig;
 pub use self::privileges::{FilePermissions, ServicePrivileges};
@@ -34,6 +34,7 @@ pub use self::volume::{
 pub use self::watch::ServiceWatchRule;
 use crate::config::keys::{keys, split};
 use crate::config::{ConfigKeyDefault, ConfigKeySchema, ConfigValueSchema};
+use crate::lithos_config::hook::ServiceHook;
 
 // The schemas of `vagga.yaml` use the next two lists, because `ServiceSpec::KEYS` has each group as one entry.
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use common::daemon::http_check::HttpCheckTarget;
-use common::service::ServiceHook;
+use common::lithos_config::hook::ServiceHook;
 use sys::listen::TcpListenOptions;
 
 use super::substitute::{MAX_SUBSTITUTED_BYTES, TOO_LARGE};

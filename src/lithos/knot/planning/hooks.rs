@@ -1,6 +1,6 @@
 //! Resolves the `post-start` and `pre-stop` hooks of a container file.
 
-use common::service::ServiceHook;
+use common::lithos_config::hook::ServiceHook;
 
 use super::checks::CheckCommand;
 use super::compose::root_capabilities;

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::rc::Rc;
 
-use common::service::ServiceHook;
+use common::lithos_config::hook::ServiceHook;
 
 use super::spec::{SpecReader, read_arguments};
 use crate::load::tree::{ComposeYamlNode, ComposeYamlValue, string_list};

@@ -10,7 +10,8 @@ use std::time::Duration;
 
 use common::container::dev::METRICS_VARIABLE;
 use common::container::{BindMountSource, MountPlan, RootfsBaseFilesystem};
-use common::service::{PersistentVolumeOptions, Pid1Mode, RootfsWriteMode, ServiceHook, ServiceSpec};
+use common::lithos_config::hook::ServiceHook;
+use common::service::{PersistentVolumeOptions, Pid1Mode, RootfsWriteMode, ServiceSpec};
 use sys::fs::FileLock;
 use sys::path::ConfinedRootDir;
 use vagga_base::anonymous_volume::AnonymousVolumeOwner;

@@ -2,8 +2,8 @@
 //!
 //! The service counts as started after its `post-start` hooks, and gets its stop signal after its `pre-stop` hooks.
 
+use common::lithos_config::hook::ServiceHook;
 use common::probe::{HookRunner, HookStage, SpawnedCommand};
-use common::service::ServiceHook;
 
 use super::exec_report;
 use crate::planning::spec::VaggaProcessSpec;

@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use common::container::program::failure_exit_code;
-use common::service::ServiceHook;
+use common::lithos_config::hook::ServiceHook;
 use nix::fcntl::OFlag;
 use sys::namespace::{self, is_current, owner, setns};
 use sys::path::ConfinedRootDir;
