@@ -12,6 +12,7 @@ import re
 import sys
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor, as_completed
+from dataclasses import replace
 from pathlib import Path
 
 from .cases import Case, generate, mistyped_variants, vocabulary_problems
@@ -31,6 +32,7 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("--seed", type=int, default=1, help="the seed of the first project; the others count up (1)")
     parser.add_argument("--development", type=int, default=10, metavar="COUNT", help="projects for `vagga up` (10)")
     parser.add_argument("--production", type=int, default=2, metavar="COUNT", help="projects for `vagga deploy` (2)")
+    parser.add_argument("--max-steps", type=int, metavar="COUNT", help="omit the later operations of each project; 1 leaves only `up`")
     parser.add_argument("--jobs", type=int, default=4, help="parallel projects, at most 8 (4)")
     parser.add_argument("--cache", type=Path, metavar="DIR", help="keep the results of Docker Compose for later runs")
     parser.add_argument("--resume", type=Path, metavar="FILE", help="append the seeds without a difference to FILE, and skip those that it has")
@@ -61,6 +63,7 @@ def search(comparer: Comparer, name: str, options: argparse.Namespace, found: di
     verdicts: Counter[str] = Counter()
     cases = []
     for case in map(generate, range(options.seed, options.seed + getattr(options, name))):
+        case = replace(case, steps=case.steps[: options.max_steps])
         if verdict := passed and passed.get((name, case.seed, fingerprint(case))):
             verdicts[verdict] += 1
         else:
