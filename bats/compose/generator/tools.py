@@ -143,7 +143,8 @@ class Docker(Tool):
             return json.loads(connection.getresponse().read() or "null")
 
     def containers(self, query: str = "") -> list[Any]:
-        return [container for container in self.api("GET", f"/containers/json{query}") if self.slot in "".join(container["Names"])]
+        # The container of a failed hook has a random name. Its labels and mounts name the slot.
+        return [container for container in self.api("GET", f"/containers/json{query}") if self.slot in json.dumps(container)]
 
     def live_services(self) -> list[str]:
         """Returns the service of each container that runs or is about to restart."""
