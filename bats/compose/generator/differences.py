@@ -19,6 +19,8 @@ PRODUCTION_HELP = "src/vagga/cli/commands/deploy_help.txt"
 CAP_NET_BIND_SERVICE = 1 << 10
 # CAP_NET_RAW, CAP_MKNOD, CAP_AUDIT_WRITE and CAP_SETFCAP.
 RARE_CAPABILITIES = 1 << 13 | 1 << 27 | 1 << 29 | 1 << 31
+INEFFECTIVE_KEYS = ("labels", "logging", "cpus", "mem_limit", "pids_limit", "expose", "stdin_open", "init")
+NAME_KEYS = ("hostname", "container_name", "links", "networks")
 LIFECYCLE_KEYS = ("healthcheck", "restart", "stop_grace_period", "stop_signal")
 
 
@@ -50,6 +52,8 @@ class Context:
     services: Document
     step: Step
     docker: Observation
+    # The services that an earlier step has crashed.
+    crashed: set[str]
 
     @property
     def service(self) -> Document:
@@ -170,10 +174,24 @@ def is_replaced_container_name(context: Context) -> bool:
     return is_added(context) and any(context.subject == f"slot00-{name}-1" and "container_name" in keys for name, keys in context.services.items())
 
 
+def is_exited_dependent(context: Context) -> bool:
+    name = context.difference.field.service
+    return context.step.operation == "restart" and context.step.service != name and name in context.crashed and context.difference.actual is None
+
+
+def keeps_files_of_exited_service(context: Context) -> bool:
+    """The instance is new under both tools, so only its files show that the edit has not recreated it."""
+    name = context.difference.field.service
+    is_edited = context.step.operation == "edit" and context.step.service == name and context.step.key in INEFFECTIVE_KEYS
+    return is_edited and name in context.crashed and str(context.difference.actual).startswith(context.difference.expected or "")
+
+
 def is_name_of_exited_service(context: Context) -> bool:
     names = json.dumps([[name, context.services[name]] for name in context.exited_services()])
     service = re.sub(r"^slot00-(.*)-1$", r"\1", context.subject)
-    return is_added(context) and f'"{service}"' in names
+    # A running service can share the name.
+    is_extended = context.difference.actual == f"no response {context.difference.expected}"
+    return (is_added(context) or is_extended) and f'"{service}"' in names
 
 
 def is_edit_without_effect(context: Context, unobserved_keys: tuple[str, ...]) -> bool:
@@ -197,7 +215,7 @@ def shared_differences(page: str) -> list[NamedDifference]:
     return [
         NamedDifference(page, "tmpfs: has mode 1777 unless it sets one, and allows executing",
                         "(mode|writable|allows programs) .*", is_tmpfs_default),
-        NamedDifference(page, "It keeps its mode after a restart", "(mode|writable|content) .*", keeps_tmpfs_mode),
+        NamedDifference(page, "It keeps its mode after a restart", "(mode|writable|content|allows programs) .*", keeps_tmpfs_mode),
         NamedDifference(page, "/dev/shm: allows executing", "allows programs /dev/shm"),
         NamedDifference(page, "without shm_size can use half of the memory", "size /dev/shm", lambda it: "shm_size" not in it.service),
         NamedDifference(page, "Secret or config without a file: has mode 644 unless it sets", "(mode|writable) .*", has_default_mode),
@@ -220,7 +238,8 @@ NAMED = {
         NamedDifference(DEVELOPMENT_HELP, "Group 0: is not a supplementary group of root",
                         "groups", lambda it: is_root(it) and set(str(it.values[0]).split()) - {"0"} == set(str(it.values[1]).split())),
         NamedDifference(DEVELOPMENT_HELP, "Edit of a hostname, or of a name's owner: restarts all services",
-                        "replaced by edit", lambda it: it.step.key == "hostname" and it.values == ("False", "True")),
+                        "replaced by edit", lambda it: it.step.key in NAME_KEYS and it.values == ("False", "True")),
+        NamedDifference(DEVELOPMENT_HELP, "restart: does not start a dependent service that has exited", "instances", is_exited_dependent),
         NamedDifference(DEVELOPMENT_HELP, "Such a user has chown, dac_override and fowner", "status CapEff",
                         lambda it: it.mentions("volumes", "/uploads") and not is_root(it) and int(it.values[1] or "0", 16) & ~0xB == 0),
         NamedDifference(DEVELOPMENT_HELP, "Host names: also resolve for an exited service", "name .*", is_name_of_exited_service),
@@ -229,6 +248,7 @@ NAMED = {
         NamedDifference(DEVELOPMENT_HELP, "as PROJECT-SERVICE-1 despite a container_name", "name .*", is_replaced_container_name),
         NamedDifference(DEVELOPMENT_HELP, "Edit without an effect in development", "replaced by edit",
                         lambda it: is_edit_without_effect(it, LIFECYCLE_KEYS)),
+        NamedDifference(DEVELOPMENT_HELP, "Edit without an effect in development", "content .*", keeps_files_of_exited_service),
         NamedDifference(DEVELOPMENT_HELP, "Non-root user with a writable project mount: the user and root trade places as file owners",
                         "(owner|writable) .*|content /uploads", lambda it: it.mentions("volumes", "/uploads") and not is_root(it)),
         NamedDifference(DEVELOPMENT_HELP, "Private file: a non-root user gets its own copy of a read-only mount or secret",
@@ -288,9 +308,10 @@ def manual_problems() -> list[str]:
 
 def without_named(differences: list[Difference], case: Case, step: int, docker: Observation) -> list[Difference]:
     services = document_at(case, step)["services"]
+    crashed = {earlier.service for earlier in case.steps[:step] if earlier.operation == "crash"}
 
     def is_named(difference: Difference) -> bool:
-        context = Context(difference, services, case.steps[step], docker)
+        context = Context(difference, services, case.steps[step], docker, crashed)
         field = f"{difference.field.aspect} {difference.field.subject}".strip()
         return any(re.fullmatch(named.fields, field) and named.applies(context) for named in NAMED[difference.tool])
 

@@ -284,7 +284,8 @@ class Comparer:
             actual, differences = self.settle(run, index, expected)
             known = {difference.field for difference in outcome.differences}
             outcome.differences += [difference for difference in differences if difference.field not in known]
-            if any(name.aspect in LIFECYCLE_ASPECTS and actual.get(name) != expected.get(name) for name in actual | expected):
+            diverging = LIFECYCLE_ASPECTS + ("content",) * (run.case.steps[index].operation == "edit")
+            if any(name.aspect in diverging and actual.get(name) != expected.get(name) for name in actual | expected):
                 break
         return outcome
 

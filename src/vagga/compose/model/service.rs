@@ -237,15 +237,17 @@ fn read_labels(item: &ComposeYamlNode) -> Vec<Label> {
 }
 
 fn read_dependencies(item: &ComposeYamlNode) -> Vec<Dependency> {
-    let entries = [item.get_pairs("depends_on"), item.get_pairs("links")].concat();
-    let names = BTreeSet::from_iter(entries.iter().filter_map(|(name, ..)| name.split(':').next()));
+    let (declared, links) = (item.get_pairs("depends_on"), item.get_pairs("links"));
+    let entries = declared.iter().chain(&links);
+    let names = BTreeSet::from_iter(entries.filter_map(|(name, ..)| name.split(':').next()));
     let dependency = |name: &str| {
         let options = item.get("depends_on").and_then(|all| all.get(name));
+        let is_only_linked = !declared.iter().any(|(other, ..)| other == name);
         let condition = options.and_then(|options| options.get_text("condition"));
         Dependency {
             service: name.into(),
             condition: condition.unwrap_or("service_started").into(),
-            restarts: options.is_some_and(|options| options.has_flag("restart")),
+            restarts: is_only_linked || options.is_some_and(|options| options.has_flag("restart")),
             is_required: !options.is_some_and(ComposeYamlNode::is_optional),
         }
     };

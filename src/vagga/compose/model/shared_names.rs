@@ -26,8 +26,8 @@ impl SpecReader<'_> {
         let reachable = BTreeSet::from_iter(reachable.map(|other| other.name.as_str()));
         // The services that have each name, and whether Compose resolves the name to them for this client.
         let mut owners = BTreeMap::<&str, BTreeMap<&str, bool>>::new();
-        // The client's networks on which each alias exists. Docker uses only one of them.
-        let mut alias_networks = BTreeMap::<&str, BTreeSet<&str>>::new();
+        // The client's networks and links through which each alias exists. Docker uses only one of them.
+        let mut alias_sources = BTreeMap::<&str, BTreeSet<&str>>::new();
         let mut add = |name, owner, is_visible: bool| {
             *owners.entry(name).or_default().entry(owner).or_default() |=
                 is_visible && reachable.contains(owner);
@@ -46,7 +46,7 @@ impl SpecReader<'_> {
                     .filter_map(ComposeYamlNode::text)
                 {
                     add(alias, other.name.as_str(), is_shared);
-                    alias_networks
+                    alias_sources
                         .entry(alias)
                         .or_default()
                         .extend(is_shared.then_some(key.as_str()));
@@ -54,7 +54,12 @@ impl SpecReader<'_> {
             }
             let links = item.get_list("links").into_iter();
             for (target, alias) in links.filter_map(|link| link.text()?.split_once(':')) {
-                add(alias, target, other.name == client.name);
+                let is_own = other.name == client.name;
+                add(alias, target, is_own);
+                alias_sources
+                    .entry(alias)
+                    .or_default()
+                    .extend(is_own.then_some(target));
             }
         }
         for (name, services) in owners {
@@ -64,7 +69,7 @@ impl SpecReader<'_> {
                     .filter(|(_, is_visible)| !**is_visible)
                     .map(|(owner, _)| *owner),
             );
-            let is_split = services.len() > 1 && alias_networks.get(name).is_some_and(|keys| keys.len() > 1);
+            let is_split = services.len() > 1 && alias_sources.get(name).is_some_and(|keys| keys.len() > 1);
             if name.is_empty() || wrong.is_empty() && !is_split || wrong.len() == services.len() {
                 continue;
             }
@@ -127,6 +132,12 @@ mod tests {
                 "links: ['live:db']",
                 "user: a",
                 "links: ['test:db']",
+                ["aliases=db", "aliases=db!"],
+            ),
+            (
+                "user: a",
+                "user: a",
+                "links: ['live:db', 'test:db']",
                 ["aliases=db", "aliases=db!"],
             ),
             ("links: ['test:db']", "user: a", "links: ['test:db']", ["", ""]),
