@@ -105,10 +105,9 @@ impl NetworkStep<'_> {
             if self.view().is_replicated_service(&name) {
                 self.pin_to_replica_nodes(&mut request, &mut changes);
             } else if !request.has_volume {
-                let fills_home = following.contains(&name);
                 // Moving a single instance would discard its files, and what it holds in memory, such as a queue.
-                let undoes_outage = has_node_returned && request.instances > 1 && !fills_home;
-                request.rebalance = fills_home || undoes_outage;
+                let undoes_outage = has_node_returned && request.instances > 1;
+                request.rebalance = following.contains(&name) || undoes_outage;
                 request.hosts.clone_from(&hosts);
                 let origin = self
                     .network
@@ -116,11 +115,7 @@ impl NetworkStep<'_> {
                     .origins
                     .get(&name)
                     .filter(|host| hosts.contains(host));
-                // The restarts of an upgrade count as outages too, and must move nothing to the home.
-                let home = home
-                    .as_ref()
-                    .filter(|host| !undoes_outage || self.input.was_placed(host, &name));
-                request.preferred_host = origin.or(home).cloned();
+                request.preferred_host = origin.or(home.as_ref()).cloned();
                 self.place_movable(&request, placer, base);
                 continue;
             } else {
@@ -137,6 +132,16 @@ impl NetworkStep<'_> {
             }
             self.network.home.origins.remove(&name);
             self.network.placements.insert(name, placer(&request));
+        }
+        // An outage that moves no instance, such as a restart in an upgrade, needs no rebalance.
+        for (host, role) in &self.input.previous.roles {
+            let has_lost_instance = role
+                .daemons
+                .keys()
+                .any(|name| !self.network.is_placed(name, host));
+            if has_lost_instance && self.input.node_if_up(host).is_none() {
+                self.network.vacated_nodes.insert(host.clone(), VacatedNode::Away);
+            }
         }
         changes
     }
@@ -175,12 +180,7 @@ impl NetworkStep<'_> {
     /// Returns `true` once when a node that lost its instances in an outage is ready to take them back.
     fn track_vacated_nodes(&mut self, usable_hosts: &[String]) -> bool {
         let input = self.input;
-        let mut vacated = std::mem::take(&mut self.network.vacated_nodes);
-        for (host, role) in &input.previous.roles {
-            if input.node_if_up(host).is_none() && !role.daemons.is_empty() {
-                vacated.insert(host.clone(), VacatedNode::Away);
-            }
-        }
+        let vacated = std::mem::take(&mut self.network.vacated_nodes);
         let mut has_returned = false;
         for (host, node) in vacated
             .into_iter()
