@@ -239,12 +239,13 @@ fn collect_path_keys(kind: &ConfigValueSchema, prefix: &str, found: &mut BTreeSe
 }
 
 /// Keys whose paths are resolved inside the container's root or inside the cache.
-const CONTAINER_PATH_KEYS: [&str; 11] = [
+const CONTAINER_PATH_KEYS: [&str; 12] = [
     "!CacheDir",
     "!Tmpfs.files.PATH",
     "!Tmpfs.subdirs.PATH",
     ".data_dirs",
     ".environ_file",
+    ".file_permissions.PATH",
     ".hosts_file_path",
     ".ready.file",
     ".resolv_conf_path",

@@ -1,26 +1,10 @@
 //! The keys `post_start` and `pre_stop` of a Compose service, and the hooks that the user has turned off.
 
-use std::fmt;
-use std::rc::Rc;
-
 use common::lithos_config::hook::ServiceHook;
 
 use super::spec::{SpecReader, read_arguments};
 use crate::load::tree::{ComposeYamlNode, ComposeYamlValue, string_list};
-use crate::variables::InterpolationContext;
-
-/// Decides whether the user has agreed to run without a hook. It gets an entry such as `post_start:web`, and the
-/// hook's command, which may be empty.
-#[derive(Clone)]
-pub struct IgnoredHooks(pub Rc<IsIgnored>);
-
-type IsIgnored = dyn Fn(&str, &str) -> bool;
-
-impl fmt::Debug for IgnoredHooks {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("IgnoredHooks")
-    }
-}
+use crate::variables::{IgnoredHooks, InterpolationContext};
 
 /// Removes the ignored hooks from the service `item`.
 pub(super) fn remove_ignored(name: &str, item: &mut ComposeYamlNode, context: &InterpolationContext) {

@@ -36,7 +36,6 @@ use std::rc::Rc;
 
 use sys::path::ConfinedRootDir;
 
-pub use self::hooks::IgnoredHooks;
 use self::host_ports::HostPorts;
 pub use self::service::{ComposeService, Dependency, Label};
 use self::spec::SpecReader;

@@ -5,14 +5,28 @@ pub(crate) mod interpolate;
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 
 use sys::path::ConfinedRootDir;
 use vagga_base::expansion::InputExpansionByteBudget;
 
 use crate::ConfigImportWarning;
 use crate::files::read_project_file;
-use crate::model::IgnoredHooks;
+
+/// Decides whether the user has agreed to run without a hook. It gets an entry such as `post_start:web`, and the
+/// hook's command, which may be empty.
+#[derive(Clone)]
+pub struct IgnoredHooks(pub Rc<IsIgnored>);
+
+type IsIgnored = dyn Fn(&str, &str) -> bool;
+
+impl fmt::Debug for IgnoredHooks {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("IgnoredHooks")
+    }
+}
 
 /// Everything outside the project's files that affects the model of a Compose file.
 #[derive(Debug, Clone, Default)]

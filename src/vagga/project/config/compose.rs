@@ -9,8 +9,7 @@ use common::config::keys::keys;
 use sys::path::ConfinedRootDir;
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
 use vagga_compose::WarningKind;
-use vagga_compose::model::IgnoredHooks;
-use vagga_compose::variables::{ComposeHostInputs, InterpolationContext};
+use vagga_compose::variables::{ComposeHostInputs, IgnoredHooks, InterpolationContext};
 
 use super::shell_variables::{VariableDecision, WithheldVariables, shell_value};
 use super::{VaggaProject, VaggaSettings};

@@ -87,7 +87,7 @@ mod tests {
         let mut input = json!({
             "now": 0, "current_host": "a", "current_id": "id-a", "applied": true, "wireguard": {"key": "key"},
             "parent_stamps": [{"hash": "new"}], "applications": {"blog": sandbox(201), "shop": sandbox(202)},
-            "runtime": {"blog": {"v1": {"processes": {"web": {"image": "blog.1", "instances": 1}}}}},
+            "runtime": {"blog": {"v1": {"processes": {"web": {"image": "blog.1", "instances": 1, "port": 8000}}}}},
             "services": {"blog": {"web": {"ready": 1}}},
         });
         let mut scheduler = ApplicationScheduler::default();

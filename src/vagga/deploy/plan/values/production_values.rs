@@ -12,9 +12,8 @@ use vagga_base::failure::VaggaError;
 use vagga_base::fetch::digest::hash_strings;
 use vagga_compose::ComposeProject;
 use vagga_compose::model::ComposeService;
-use vagga_compose::model::IgnoredHooks;
 use vagga_compose::model::usage::{VariableNeed, VariableUse};
-use vagga_compose::variables::{ComposeHostInputs, ReferenceForm, parse_env_file};
+use vagga_compose::variables::{ComposeHostInputs, IgnoredHooks, ReferenceForm, parse_env_file};
 use vagga_project::config::VaggaProject;
 
 use super::ciphertext;

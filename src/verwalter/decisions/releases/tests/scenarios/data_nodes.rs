@@ -232,7 +232,7 @@ fn backups_fence_the_data_of_a_cluster_with_several_nodes() {
     assert!(matches!(cluster.role("b").data, Some(DataAssignment::Active(_))));
     assert!(cluster.role("b").waits_at_boot && cluster.role("a").data.is_none());
     cluster.node("a").is_drained = true;
-    cluster.wait(1);
+    cluster.wait(5);
     assert_eq!(
         (cluster.role("a").waits_at_boot, &cluster.role("a").machine_id),
         (false, &None)
