@@ -228,6 +228,16 @@ PY
     set_backup on
 }
 
+@test "ps does not count the instances of a frozen lithos as ready" {
+    web=$(instances web | head -n 1)
+    signal_unit alpha STOP lithos
+    on alpha kill -KILL "${web#*:}"
+    run within 30 prints '^web .* 0 of 3 ready, not reported by lithos on alpha' shop ps
+    signal_unit alpha CONT lithos
+    [ "$status" -eq 0 ]
+    within 60 prints '^shop v[0-9.]+: healthy ' shop ps
+}
+
 @test "the migration, the jobs and the hooks of a Compose file need no line in the deploy file" {
     echo 'wget -qO /dev/null --post-data "$*" "http://db:5432/cgi-bin/table?events"' >record.sh
     cat >compose.override.yaml <<'YAML'
@@ -251,16 +261,6 @@ YAML
     run -10 shop deploy
     contains "$output" 'post-start hook 1 failed'
     within 30 prints '^stopping$' rows events
-}
-
-@test "ps does not count the instances of a frozen lithos as ready" {
-    web=$(instances web | head -n 1)
-    signal_unit alpha STOP lithos
-    on alpha kill -KILL "${web#*:}"
-    run within 30 prints '^web .* 0 of 3 ready, not reported by lithos on alpha' shop ps
-    signal_unit alpha CONT lithos
-    [ "$status" -eq 0 ]
-    within 60 prints '^shop v[0-9.]+: healthy ' shop ps
 }
 
 @test "verwalter finds the default cluster, and names vagga's commands for an application" {
