@@ -95,9 +95,9 @@ YAML
     signal_unit "$node" STOP verwalter
     has_failed_over() { [ "$(instances web | grep -vc "^$node:")" -gt "$web" ]; }
     within 60 has_failed_over
-    within 30 prints "worker: .*verwalter action shop off host=$node" on gamma verwalter status
+    within 30 prints "worker.* verwalter action shop off host=$node" on gamma verwalter status
     list_alerts() { for name in $NODES; do on "$name" cantal alerts || true; done; }
-    within 40 prints "worker: .*verwalter action shop off host=$node" list_alerts
+    within 40 prints "worker.* verwalter action shop off host=$node" list_alerts
     [ "$(instances worker)" = "$old" ]
     signal_unit "$node" CONT verwalter
     within 60 has_instances 3 web
