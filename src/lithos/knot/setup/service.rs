@@ -243,7 +243,8 @@ fn prepare(
         // Few services use this path, so a kernel that refuses the mount must not prevent the start.
         let _ = show_descriptors_as_pid1();
     }
-    let is_in_workdir = ids.is_mapped() && enter_workdir_as_root(process).is_ok();
+    let may_be_closed = process.workdir != Path::new("/");
+    let is_in_workdir = may_be_closed && ids.is_mapped() && enter_workdir_as_root(process).is_ok();
     let (uid, gid) = (ids.uid, ids.gid);
     if process.ambient {
         capability::keep_across_setuid().map_err(step(
