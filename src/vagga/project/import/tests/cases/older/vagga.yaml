@@ -24,6 +24,7 @@ commands:
         run: !Image { hide-project: true, map-user: true }
         write-mode: transient-hard-link-copy
         after-start: [cache]
+        restart-with: [cache]
       # docker-compose.yml:16: volumes_from is not supported: the service does not get the other service's volumes, so its files there are not kept
       # docker-compose.yml:18: read_only has no effect in development
       cache: !Command
