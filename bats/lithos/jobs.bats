@@ -99,7 +99,7 @@ kill_tree() { kill -KILL "$TREE"; wait "$TREE" || true; }
     echo 0 > "$DATA/code"
     eventually shows 'done, revision one'
     rm "$L/processes/.jobs.json"
-    job_entry one | switch
+    reload
     eventually grep -q '"state":"done"' "$L/processes/.jobs.json"
     shows 'done, revision one'
     has_runs 1

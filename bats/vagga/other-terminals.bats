@@ -115,8 +115,7 @@ worker() { vagga _ps | awk '$1 == "up" && $2 == "worker" { print $3 }'; }
     # It may do no more than the child.
     run --separate-stderr vagga _exec web sh -c 'grep CapBnd /proc/self/status; grep CapBnd /proc/$(ps | sed -n "s/^ *\([0-9]*\) .*[n]c -ll.*/\1/p" | head -n 1)/status'
     [ "${lines[0]}" = "${lines[1]}" ]
-    run --separate-stderr vagga _exec web nosuch
-    [ "$status" -eq 127 ]
+    run -127 --separate-stderr vagga _exec web nosuch
     contains "$stderr" 'nosuch'
     run --separate-stderr vagga _exec setup true
     [ "$status" -eq 121 ]
