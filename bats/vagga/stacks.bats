@@ -452,11 +452,31 @@ YAML
     events_are
     vagga restart web
     events_are stopping term started-0 web-x-7
+    vagga restart
+    events_are stopping term started-0 web-x-7
     contains "$(vagga logs web)" 'pre-stop hook 1 failed: exited with code 3'
     vagga up -d --no-deps --force-recreate web
-    run -0 vagga run --no-deps db grep -cE '^(first|second|started)' /data/events
-    [ "${lines[-1]}" = 3 ]
+    events_are stopping term first-web second-own started-0 web-x-7
+    sed -i s/NAME=own/NAME=new/ compose.override.yaml
+    vagga up -d
+    events_are stopping term first-web second-new started-0 web-x-7
     [ "$(vagga config --services | xargs)" = 'db web' ]
+}
+
+@test "a pre_start step has the volumes of its service, even with another image" {
+    printf '%s\n' 'RUN mkdir /cache && touch /cache/seed' 'VOLUME /cache' | cat Dockerfile - > web.Dockerfile
+    cat > compose.override.yaml <<'YAML'
+services:
+  db: {image: tools}
+  web:
+    build: {dockerfile: web.Dockerfile}
+    network_mode: host
+    command: sleep 900
+    volumes: [/generated]
+    pre_start: [{image: tools, command: touch /cache/first /generated/first}, {command: touch /cache/second}]
+YAML
+    vagga up -d
+    [ "$(vagga exec web ls /cache /generated | xargs)" = '/cache: first second seed /generated: first' ]
 }
 
 @test "a failed hook fails up, unless ignore-unsupported has turned it off" {
@@ -465,6 +485,7 @@ YAML
         run -121 vagga up -d
         contains "$output" 'no schema'
         run ! vagga exec db true
+        run ! vagga restart db
         echo "ignore-unsupported: [$key:db]" > .vagga.settings.yaml
         run -0 vagga up -d
         contains "$output" "$key:db turns this hook off"

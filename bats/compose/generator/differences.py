@@ -87,11 +87,11 @@ class Context:
         return files
 
     def tmpfs_options(self) -> str | None:
-        """Returns the declaration of the tmpfs at the subject's path."""
+        """Returns the declaration of the tmpfs at the subject's path. A later one replaces an earlier one."""
         short_forms = [entry for entry in self.service.get("tmpfs", []) if entry.partition(":")[0] == self.subject]
         long_forms = [mount for mount in self.service.get("volumes", []) if isinstance(mount, dict) and mount["type"] == "tmpfs"]
         declarations = short_forms + [mount for mount in long_forms if mount["target"] == self.subject]
-        return json.dumps(declarations) if declarations else None
+        return json.dumps(declarations[-1]) if declarations else None
 
 
 @dataclass(frozen=True)
@@ -126,10 +126,11 @@ def is_tmpfs_default(context: Context) -> bool:
 
 def keeps_tmpfs_mode(context: Context) -> bool:
     """Docker's tmpfs gets the mode of its mount point if that exists, as it does after a restart."""
-    mode = re.search(r'mode(?:=|": ")0?(\d+)', context.tmpfs_options() or "")
-    if not mode or context.difference.step == 0 or context.docker_value("mode", context.subject) != "755":
+    options = context.tmpfs_options()
+    if options is None or context.difference.step == 0 or context.docker_value("mode", context.subject) != "755":
         return False
-    return context.difference.field.aspect != "mode" or context.difference.actual == mode[1]
+    mode = re.search(r'mode(?:=|": ")0?(\d+)', options)
+    return context.difference.field.aspect != "mode" or context.difference.actual == (mode[1] if mode else "1777")
 
 
 def has_default_mode(context: Context) -> bool:
@@ -158,6 +159,15 @@ def has_owner(context: Context) -> bool:
     if not files or not ("user" in context.service or context.mentions("image", "custom")):
         return False
     return context.difference.field.aspect != "owner" or any(context.values[1] == f"{file.get('uid', 0)}:{file.get('gid', 0)}" for file in files)
+
+
+def has_swapped_user(context: Context) -> bool:
+    """Every service that mounts the directory sees the files that such a user has written."""
+    if not context.mentions("volumes", "/uploads"):
+        return False
+    writers = [name for name, service in context.services.items() if "/uploads" in json.dumps(service.get("volumes"))]
+    names = writers if context.difference.field.aspect == "content" else [context.difference.field.service]
+    return any(not context.docker.get(Field(name, "user"), "").startswith("0:") for name in names)
 
 
 def is_link_alias(context: Context) -> bool:
@@ -250,7 +260,7 @@ NAMED = {
                         lambda it: is_edit_without_effect(it, LIFECYCLE_KEYS)),
         NamedDifference(DEVELOPMENT_HELP, "Edit without an effect in development", "content .*", keeps_files_of_exited_service),
         NamedDifference(DEVELOPMENT_HELP, "Non-root user with a writable project mount: the user and root trade places as file owners",
-                        "(owner|writable) .*|content /uploads", lambda it: it.mentions("volumes", "/uploads") and not is_root(it)),
+                        "(owner|writable) .*|content /uploads", has_swapped_user),
         NamedDifference(DEVELOPMENT_HELP, "Private file: a non-root user gets its own copy of a read-only mount or secret",
                         "(owner|content) .*", lambda it: belongs_to_user(it, "from_file")),
         NamedDifference(TABLE, "On [`127.0.0.1`, and not below 1024]", "public port .*", is_loopback_port),
@@ -278,6 +288,7 @@ NAMED = {
                         "size .*", lambda it: it.tmpfs_options() is not None and it.values[1] == str(1 << 30)),
         NamedDifference(PRODUCTION_HELP, "ulimits.core of 0: is 1 byte", "limit core", lambda it: it.values == ("0 0", "1 1")),
         NamedDifference(PRODUCTION_HELP, "also resolves despite a container_name", "name .*", is_replaced_container_name),
+        NamedDifference(PRODUCTION_HELP, "Name of an exited service: still resolves", "name .*", is_name_of_exited_service),
         NamedDifference(PRODUCTION_HELP, "Alias: resolves for every service that reaches its owner",
                         "name .*", lambda it: is_network_alias(it) or is_link_alias(it)),
         NamedDifference(PRODUCTION_HELP, "argv[0]: is the absolute path of the program",

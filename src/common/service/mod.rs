@@ -155,7 +155,7 @@ keys! {
         /// The settings that only production applies. They are neither keys of `vagga.yaml` nor stored.
         #[serde(skip)]
         production: ProductionSettings as NO_KEY = ConfigKeyDefault::Null,
-        /// The `image` and the `platform` of a Compose service. A change recreates the service, unlike a rebuild.
+        /// The `image`, the `platform` and the inline configs of a Compose service. A change recreates the service, unlike a rebuild.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         image_source: Vec<String> as NO_KEY = ConfigKeyDefault::Null,
         ..common: CommonCommandOptions,

@@ -41,6 +41,18 @@ impl<'a> AnonymousVolumeOwner<'a> {
         }
     }
 
+    pub fn command(&self) -> &'a str {
+        self.command
+    }
+
+    /// A `pre_start` step has the anonymous volumes of the service that it prepares.
+    pub fn or_prepared(self, prepared: Option<&'a str>) -> AnonymousVolumeOwner<'a> {
+        AnonymousVolumeOwner {
+            service: prepared.or(self.service),
+            ..self
+        }
+    }
+
     /// Returns the name of the anonymous volume that this command or service mounts at `mount_point`.
     pub fn volume_name(&self, mount_point: &Path) -> String {
         let path = mount_point.to_string_lossy();

@@ -116,40 +116,56 @@ pub fn check_builds(project: &VaggaProject, containers: &BTreeSet<&str>) -> Resu
     })
 }
 
+#[derive(PartialEq)]
+struct UnsupportedSetting {
+    /// The entry of `ignore-unsupported` that accepts the setting.
+    entry: String,
+    line: String,
+    is_harmful: bool,
+}
+
 /// `is_relevant` selects the unsupported keys of the services `names` that matter to the command.
 fn check_unsupported(
     project: &VaggaProject,
     names: &BTreeSet<&str>,
     is_relevant: impl Fn(&str) -> bool,
 ) -> Result<(), VaggaError> {
-    // The entry of `ignore-unsupported` and the description of each setting.
     let mut unsupported = Vec::new();
     for (name, notes) in project
         .compose_notes
         .iter()
         .filter(|(name, _)| names.contains(name.as_str()))
     {
-        let is_left_out = project
-            .compose
-            .services
-            .get(name)
-            .is_some_and(|service| service.skip_reason().is_some());
+        let service = project.compose.services.get(name);
+        let is_left_out = service.is_some_and(|service| service.skip_reason().is_some());
+        // A step inherits the keys of its service, and one entry covers both.
+        let name = service.and_then(|step| step.pre_start_of()).unwrap_or(name);
         for note in notes {
             match &note.kind {
-                WarningKind::Unsupported { key, value } if is_relevant(key) => {
+                WarningKind::Unsupported {
+                    key,
+                    value,
+                    is_harmful,
+                } if is_relevant(key) => {
                     let suffix = value
                         .as_ref()
                         .map(|value| format!("={value}"))
                         .unwrap_or_default();
                     let effect = if is_left_out { " does not start" } else { "" };
-                    let line = format!("{}: {name}{effect}: {}", note.location, note.text);
-                    unsupported.push((format!("{key}:{name}{suffix}"), line));
+                    let setting = UnsupportedSetting {
+                        entry: format!("{key}:{name}{suffix}"),
+                        line: format!("{}: {name}{effect}: {}", note.location, note.text),
+                        is_harmful: *is_harmful,
+                    };
+                    if !unsupported.contains(&setting) {
+                        unsupported.push(setting);
+                    }
                 }
                 _ => {}
             }
         }
     }
-    unsupported.retain(|(entry, _)| !project.settings.ignores_unsupported(entry));
+    unsupported.retain(|setting| !project.settings.ignores_unsupported(&setting.entry));
     match unsupported.is_empty() {
         true => Ok(()),
         false => require_agreement(project, unsupported),
@@ -158,11 +174,11 @@ fn check_unsupported(
 
 fn require_agreement(
     project: &VaggaProject,
-    mut unsupported: Vec<(String, String)>,
+    mut unsupported: Vec<UnsupportedSetting>,
 ) -> Result<(), VaggaError> {
-    let subject = |(entry, _): &(String, String)| format!("ignore-unsupported:{entry}");
-    let describe = |settings: &[(String, String)]| {
-        let lines = String::from_iter(settings.iter().map(|(_, line)| format!("\n  {line}")));
+    let subject = |setting: &UnsupportedSetting| format!("ignore-unsupported:{}", setting.entry);
+    let describe = |settings: &[UnsupportedSetting]| {
+        let lines = String::from_iter(settings.iter().map(|setting| format!("\n  {}", setting.line)));
         format!("cannot run the services as declared:{lines}")
     };
     let mut answers = SavedAnswers::read(&project.root)?;
@@ -177,9 +193,19 @@ fn require_agreement(
     if subjects.iter().all(|subject| answers.get(subject) == Some(true)) {
         return Ok(());
     }
-    let entries = Vec::from_iter(BTreeSet::from_iter(unsupported.iter().map(|(entry, _)| entry)));
+    let entries = |is_harmful| {
+        let settings = unsupported
+            .iter()
+            .filter(|setting| setting.is_harmful == is_harmful);
+        Vec::from_iter(BTreeSet::from_iter(settings.map(|setting| &setting.entry)))
+    };
+    let (harmless, harmful) = (entries(false), entries(true));
     let mut hint =
-        format!("to continue anyway, add `ignore-unsupported: {entries:?}` to .vagga.settings.yaml");
+        format!("to continue anyway, add `ignore-unsupported: {harmless:?}` to .vagga.settings.yaml");
+    if !harmful.is_empty() {
+        let names = Vec::from_iter(harmful.iter().map(|entry| format!("{entry:?}"))).join(", ");
+        hint += &format!("; to accept the risk to data or access, put {names} in that list");
+    }
     if subjects.iter().any(|subject| answers.get(subject).is_some()) {
         hint += &format!(", or change your answer in ~/{}", answers::FILE);
     }

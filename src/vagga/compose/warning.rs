@@ -8,7 +8,12 @@ pub enum WarningKind {
     /// The command prints the warning, and continues.
     Notice,
     /// The user must agree to run without the setting `key`. An agreement covers only the given `value`.
-    Unsupported { key: String, value: Option<String> },
+    Unsupported {
+        key: String,
+        value: Option<String>,
+        /// Whether the service would lack data or a login.
+        is_harmful: bool,
+    },
     /// The command stops, as Docker Compose does.
     Invalid,
 }
@@ -39,9 +44,14 @@ impl ConfigImportWarning {
     }
 
     pub(crate) fn unsupported(self, key: &str, value: Option<&str>) -> Self {
+        self.unsupported_with_risk(key, value, false)
+    }
+
+    pub(crate) fn unsupported_with_risk(self, key: &str, value: Option<&str>, is_harmful: bool) -> Self {
         let kind = WarningKind::Unsupported {
             key: key.into(),
             value: value.map(String::from),
+            is_harmful,
         };
         Self { kind, ..self }
     }

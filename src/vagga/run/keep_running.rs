@@ -299,11 +299,17 @@ fn start_detached(
             .find(|status| initial_statuses.is_some() && status.name == name)?
             .pid
     };
+    let is_step = |name: &str| {
+        config
+            .children
+            .get(name)
+            .is_some_and(|child| child.info().pre_start_of.is_some())
+    };
     let stopped = Vec::from_iter(
         services
             .iter()
             .map(String::as_str)
-            .filter(|name| previous_pid(name).is_none()),
+            .filter(|name| previous_pid(name).is_none() && !is_step(name)),
     );
     if !stopped.is_empty() && !phases::is_live() {
         common::report!("vagga: starting {}", stopped.join(", "));

@@ -72,6 +72,11 @@ impl DesiredGroup<'_> {
                 changes.insert(name.into(), is_changed && !is_kept);
             }
         }
+        // A step is part of its service's definition.
+        let changed = changes.iter().filter(|(_, is_changed)| **is_changed);
+        let prepared =
+            changed.filter_map(|(name, _)| self.config.children.get(name)?.info().pre_start_of.clone());
+        changes.extend(Vec::from_iter(prepared.map(|service| (service, true))));
         changes.extend(
             self.recreated_services()
                 .into_iter()

@@ -42,7 +42,13 @@ fn run(project: &VaggaProject, globals: &VaggaGlobalOptions, options: Options) -
     let groups = RunningServiceGroups::for_project(project)?;
     let selections = select_running(project, &groups, names)?;
     let records = ServiceRecord::list(project, &ProjectStorage::open(project)?)?;
-    let mut stopped = Vec::from_iter(records.into_iter().map(|record| record.service));
+    let is_requested = |service: &String| names.contains(service) || prepared_by(project, service).is_none();
+    let mut stopped = Vec::from_iter(
+        records
+            .into_iter()
+            .map(|record| record.service)
+            .filter(is_requested),
+    );
     stopped.retain(|service| {
         project.compose.services.contains_key(service)
             && (names.contains(service)
@@ -67,7 +73,7 @@ fn run(project: &VaggaProject, globals: &VaggaGlobalOptions, options: Options) -
         }
         if !is_named || project.is_compose_group(group.name()) {
             let requested = requested_services(group)?;
-            services.retain(|service| requested.contains(service));
+            services.retain(|service| requested.contains(service) && is_requested(service));
         }
         stopped.retain(|service| !services.contains(service));
         if !services.is_empty() {
@@ -82,6 +88,11 @@ fn run(project: &VaggaProject, globals: &VaggaGlobalOptions, options: Options) -
     arguments.up.no_recreate = true;
     arguments.up.no_deps = true;
     crate::run::run_group(project, globals, COMPOSE_GROUP, arguments)
+}
+
+/// Returns the service that has `step` among its `pre_start` steps, which a restart does not repeat.
+fn prepared_by<'a>(project: &'a VaggaProject, step: &str) -> Option<&'a str> {
+    project.compose.services.get(step)?.pre_start_of()
 }
 
 fn restart(
@@ -116,7 +127,11 @@ fn restart(
     for child in children {
         let response = group.call(&ServiceGroupControlRequest::Restart(child.to_string()))?;
         let states = response.map(|response| response.children).unwrap_or_default();
+        let mut failed = states.iter().filter(|state| state.is_down);
         let reason = match states.iter().find(|state| state.name == child) {
+            Some(state) if failed.any(|step| prepared_by(project, &step.name) == Some(child)) => {
+                format!("{}, which `vagga {}` runs again", state.state, group.name())
+            }
             Some(state) if !state.is_down => continue,
             Some(state) => state.state.to_string(),
             None => "its service group has exited".into(),

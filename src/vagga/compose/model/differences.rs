@@ -42,7 +42,8 @@ impl ServiceDifferences {
             setting.fix
         );
         let note = ConfigImportWarning::new(&setting.location, text);
-        self.development.push(note.unsupported(&setting.key, value));
+        self.development
+            .push(note.unsupported_with_risk(&setting.key, value, setting.is_harmful));
         self.refused_in_production.push(setting);
     }
 

@@ -91,7 +91,7 @@ const JOB: Shape = Keys(&[CONTAINER, WORKLOAD, &[
 pub(super) const JOB_OR_STEP: Shape = Keys(&[&[TRIGGERS, PER_REPLICA]]);
 
 #[rustfmt::skip]
-const PER_REPLICA: KeyRow = stops("per_replica", Boolean, "the step runs once, without the anonymous volumes of the service");
+const PER_REPLICA: KeyRow = stops("per_replica", Boolean, "the step runs once for all instances");
 
 #[rustfmt::skip]
 const TRIGGERS: KeyRow = honoured("triggers", Keys(&[&[

@@ -35,7 +35,7 @@ pub(super) fn entries(text: &str, service: &str) -> [String; 2] {
         .development
         .iter()
         .filter_map(|note| match &note.kind {
-            WarningKind::Unsupported { key, value } => Some(entry(key, value)),
+            WarningKind::Unsupported { key, value, .. } => Some(entry(key, value)),
             _ => None,
         });
     let production = differences

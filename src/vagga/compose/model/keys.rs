@@ -246,7 +246,8 @@ fn add_development_notes(finder: &SettingFinder, differences: &mut ServiceDiffer
         } else if !finder.refused_values(&setting).is_empty() {
             let text = format!("{key} is not supported: {}", setting.row.consequence);
             let (key, value) = setting.entry();
-            let note = setting.value.warning(text).unsupported(key, value);
+            let note = setting.value.warning(text);
+            let note = note.unsupported_with_risk(key, value, setting.row.is_harmful);
             differences.development.push(note);
         }
     }
@@ -267,7 +268,12 @@ fn add_refused_settings(finder: &SettingFinder, differences: &mut ServiceDiffere
                 value,
                 location: node.location.to_string(),
                 consequence: setting.row.consequence,
-                fix: "Change the service so that it works without that key.",
+                fix: match key {
+                    "external" | "driver_opts" | "volumes.driver" => {
+                        "Remove the key, and copy the data to the new volume, as \"Import and export data\" in the manual describes."
+                    }
+                    _ => "Change the service so that it works without that key.",
+                },
                 is_harmful: setting.row.is_harmful,
             });
             differences.refused_in_production.extend(refused);

@@ -96,10 +96,8 @@ impl SpecReader<'_> {
         let notes = &mut self.differences.development;
         let mut note = |key: &str, text: String| {
             let warning = ConfigImportWarning::new(&mount.location, format!("volumes: {text}"));
-            notes.push(warning.unsupported(
-                key,
-                Some(mount.source.as_str()).filter(|source| !source.is_empty()),
-            ));
+            let source = Some(mount.source.as_str()).filter(|source| !source.is_empty());
+            notes.push(warning.unsupported_with_risk(key, source, key != "nocopy"));
         };
         if mount.starts_empty {
             note(
@@ -113,7 +111,8 @@ impl SpecReader<'_> {
             }
             (MountKind::Tmpfs, _) => Some(tmpfs(mount.tmpfs_size.as_deref(), BTreeMap::new())),
             (MountKind::AnonymousVolume, _) => {
-                let owner = AnonymousVolumeOwner::service(UP_COMMAND, &self.service.name);
+                let owner = AnonymousVolumeOwner::service(UP_COMMAND, &self.service.name)
+                    .or_prepared(self.service.pre_start_of());
                 Some(persistent(owner.volume_name(&mount.target), false))
             }
             (MountKind::NamedVolume, _) => {

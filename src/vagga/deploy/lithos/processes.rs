@@ -96,7 +96,7 @@ impl LithosExportableCommand<'_> {
     /// Returns the command or service that this process comes from. The names of the process's anonymous
     /// volumes are derived from that command or service.
     pub fn volume_owner(&self) -> AnonymousVolumeOwner<'_> {
-        AnonymousVolumeOwner::new(self.command, self.service)
+        AnonymousVolumeOwner::new(self.command, self.service).or_prepared(self.info.pre_start_of.as_deref())
     }
 }
 

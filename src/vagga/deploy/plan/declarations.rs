@@ -216,14 +216,11 @@ fn check_keys(
             .iter()
             .chain(&process.proxy.access_rules)
         {
+            // A step inherits the keys of its service, and one entry covers both.
+            let name = service.pre_start_of().unwrap_or(&service.name);
             let entry = match &setting.value {
-                Some(value) => format!(
-                    "{}:{}={}",
-                    setting.key,
-                    service.name,
-                    secret_reference::redact(value)
-                ),
-                None => format!("{}:{}", setting.key, service.name),
+                Some(value) => format!("{}:{name}={}", setting.key, secret_reference::redact(value)),
+                None => format!("{}:{name}", setting.key),
             };
             if !file.ignores(&entry) {
                 let settings = settings_by_key.entry(&setting.key).or_default();

@@ -8,7 +8,6 @@ use vagga_compose::words;
 use super::problems::DeploymentProblems;
 use super::process::PlannedReleaseProcess;
 use super::production::DeploymentContext;
-use crate::deploy_file::ApplicationDeployConfig;
 use crate::known_programs::django;
 
 /// Leaves space for a number and for the suffix of a scheduled run.
@@ -94,20 +93,6 @@ pub fn wait_for_unlisted_jobs(processes: &mut [PlannedReleaseProcess], step: &st
     let earlier = Vec::from_iter(earlier.map(|job| job.name.clone()));
     if let Some(process) = processes.iter_mut().find(|process| process.name == step) {
         process.release.after.extend(earlier);
-    }
-}
-
-/// Deploys each `pre_start` step only with its service, unless `instances` names the step.
-pub fn follow_owners(processes: &mut [PlannedReleaseProcess], config: &ApplicationDeployConfig) {
-    let deployed = processes.iter().filter(|process| process.release.instances > 0);
-    let deployed = BTreeSet::from_iter(deployed.map(|process| process.name.clone()));
-    for step in processes
-        .iter_mut()
-        .filter(|process| !config.instances.contains_key(&process.name))
-    {
-        if let (Some(owner), Some(_)) = (&step.info.pre_start_of, &step.compose) {
-            step.release.instances = deployed.contains(owner).into();
-        }
     }
 }
 

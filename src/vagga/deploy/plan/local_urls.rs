@@ -69,14 +69,19 @@ pub fn check(
 
 /// Returns `value` with `domain` in place of its first loopback URL that has one of `ports`.
 fn with_domain(value: &str, ports: &[u16], domain: &str) -> Option<String> {
-    value.match_indices("http://").find_map(|(start, scheme)| {
-        let rest = &value[start + scheme.len()..];
-        let length = rest.find(['/', '?', ',', ' ', '"']).unwrap_or(rest.len());
-        let (address, tail) = rest.split_at(length);
-        let (host, port) = address.split_once(':').unwrap_or((address, "80"));
-        let is_site = ["localhost", "127.0.0.1"].contains(&host) && ports.contains(&port.parse().ok()?);
-        is_site.then(|| format!("{}https://{domain}{tail}", &value[..start]))
-    })
+    [("http://", "https"), ("ws://", "wss")]
+        .into_iter()
+        .find_map(|(scheme, secure_scheme)| {
+            value.match_indices(scheme).find_map(|(start, _)| {
+                let rest = &value[start + scheme.len()..];
+                let length = rest.find(['/', '?', ',', ' ', '"']).unwrap_or(rest.len());
+                let (address, tail) = rest.split_at(length);
+                let (host, port) = address.split_once(':').unwrap_or((address, "80"));
+                let is_loopback = ["localhost", "127.0.0.1"].contains(&host) || host.ends_with(".localhost");
+                let is_site = is_loopback && ports.contains(&port.parse().ok()?);
+                is_site.then(|| format!("{}{secure_scheme}://{domain}{tail}", &value[..start]))
+            })
+        })
 }
 
 #[cfg(test)]
@@ -92,6 +97,7 @@ mod tests {
                 "http://api,http://127.0.0.1:3000/x",
                 Some("http://api,https://a.org/x"),
             ),
+            ("ws://app.localhost:3000/ws", Some("wss://a.org/ws")),
             ("http://localhost:30000", None),
             ("http://localhost.test:3000", None),
             ("localhost:3000", None),

@@ -7,7 +7,7 @@
 //! | Decision | Modules |
 //! |---|---|
 //! | The Compose files and profiles | `compose_files` |
-//! | The services, jobs and commands | `selection`, `run_commands`, `jobs`, `job_times`, `replicas` |
+//! | The services, jobs and commands | `selection`, `run_commands`, `jobs`, `pre_start`, `job_times`, `replicas` |
 //! | The value of each variable | [`values`] |
 //! | The ports, and the public service | `ports`, `public_service`, `own_proxy`, `routes`, `loopback`, `local_urls` |
 //! | The isolation of services, and `host-gateway` | `networks` |
@@ -40,6 +40,7 @@ mod networks;
 pub mod notes;
 mod own_proxy;
 mod ports;
+mod pre_start;
 pub mod problems;
 pub mod process;
 pub(crate) mod production;

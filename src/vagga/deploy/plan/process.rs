@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::rc::Rc;
 
-use common::application::process::{ReleaseProcess, ReleaseProcessKind};
+use common::application::process::{ReleaseProcess, ReleaseProcessKind, process_name};
 use vagga_base::anonymous_volume::AnonymousVolumeOwner;
 use vagga_compose::model::ComposeService;
 use vagga_project::config::ServiceSpec;
@@ -123,6 +123,17 @@ impl PlannedReleaseProcess {
 
     pub fn volume_owner(&self) -> AnonymousVolumeOwner<'_> {
         AnonymousVolumeOwner::new(&self.command, self.child.as_deref())
+            .or_prepared(self.info.pre_start_of.as_deref())
+    }
+
+    /// Returns the name of the service that this `pre_start` step prepares.
+    pub fn prepared_service(&self) -> Option<String> {
+        self.info.pre_start_of.as_deref().map(process_name)
+    }
+
+    /// Returns the process whose entries in the deploy file also apply to this one.
+    pub fn settings_name(&self) -> String {
+        self.prepared_service().unwrap_or(self.original_name.clone())
     }
 
     /// Copies the decisions of the record to the places where the export and the nodes read them.

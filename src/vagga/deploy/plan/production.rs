@@ -16,7 +16,8 @@ use super::problems::DeploymentProblems;
 use super::process::PlannedReleaseProcess;
 use super::{
     caddy_address, data_store, declarations, development_server, first_start, jobs, local_urls, loopback,
-    mounts, networks, own_proxy, ports, public_service, readiness, replicas, routes, traits, update_order,
+    mounts, networks, own_proxy, ports, pre_start, public_service, readiness, replicas, routes, traits,
+    update_order,
 };
 use crate::deploy_file::ApplicationDeployFile;
 use crate::known_programs::servers::RequiredServerArguments;
@@ -122,6 +123,7 @@ pub fn adapt(
         update_order::assign(service, context);
     }
     data_store::assign(processes, &project.config, context)?;
+    pre_start::check(processes, context, problems);
     mounts::checkouts::assign(processes, context, problems);
     for service in processes.iter_mut().filter(|process| process.is_service()) {
         first_start::check_image_files(service, context, problems);

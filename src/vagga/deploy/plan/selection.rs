@@ -272,7 +272,6 @@ impl<'a> ReleasePlanner<'a, '_> {
         ] {
             *names = process_names(names);
         }
-        process.info.pre_start_of = info.pre_start_of.as_deref().map(process_name);
         process.child = Some(child.0.into());
         process.requests_healthcheck = is_healthcheck_requested(child.0, info, child.1);
         let compose = &self.project.compose;
@@ -346,6 +345,10 @@ impl<'a> ReleasePlanner<'a, '_> {
     fn add(&mut self, process: PlannedReleaseProcess) -> Result<(), Refusal> {
         let name = &process.name;
         let problem = match self.processes.iter().find(|other| other.name == *name) {
+            Some(other) if other.command == process.command && other.child != process.child => {
+                let other = other.child.as_ref().unwrap_or(name);
+                format!("{other} has the same name in production, which has neither dots nor capitals")
+            }
             Some(other) => format!("both {} and {} define it", other.command, process.command),
             None if process.child.is_none() && process_name(name) != *name => {
                 "the name of a command can have neither dots nor capitals".into()
@@ -691,7 +694,7 @@ impl<'a> ReleasePlanner<'a, '_> {
                 process.release.instances = process.release.instances.min(1);
             }
         }
-        jobs::follow_owners(&mut self.processes, config);
+        super::pre_start::follow_services(&mut self.processes, config);
         self.processes.retain(|process| process.release.instances > 0);
         if self.processes.is_empty() {
             let error = file.error(&["instances"], "the release has no services");

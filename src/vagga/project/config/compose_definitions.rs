@@ -98,7 +98,9 @@ impl ComposeDefinitions {
         for (name, mut spec) in self.services {
             let service = &project.services[&name];
             profiles.extend(service.inactive_profiles());
-            spec.image_source = service.image.iter().chain(&service.platform).cloned().collect();
+            let files = service.image_files().map(|(path, _)| path.display().to_string());
+            let image = service.image.iter().chain(&service.platform).cloned();
+            spec.image_source = image.chain(files).collect();
             group.children.insert(name, ServiceCommandConfig::Command(spec));
         }
         let aliases = profiles

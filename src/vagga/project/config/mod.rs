@@ -95,4 +95,17 @@ impl ProjectConfig {
         let entry = self.commands.get_key_value(name_or_alias).or_else(by_alias);
         entry.map(|(name, command)| (name.as_str(), command))
     }
+
+    /// Returns the container whose image declares and fills the volumes of `spec`, which is part of `command`. For a
+    /// `pre_start` step, that is the container of its service.
+    pub fn volume_container<'a>(&'a self, command: &str, spec: &'a ServiceSpec) -> &'a str {
+        let prepared = spec
+            .pre_start_of
+            .as_ref()
+            .and_then(|service| match self.command(command)? {
+                (_, ProjectCommandConfig::Supervise(group)) => group.children.get(service),
+                _ => None,
+            });
+        &prepared.map_or(spec, |service| service.info()).container
+    }
 }

@@ -34,7 +34,10 @@ pub fn find(
 ) -> Result<BTreeMap<PathBuf, PersistentVolumeOptions>, VaggaError> {
     let volume_dir = |name: &str| storage.base.join(".volumes").join(storage.stack.volume_dir(name));
     let configured = BTreeMap::from_iter(container.volumes.iter().chain(&info.volumes));
-    let mut volumes = of_image(owner, info, image)?;
+    let source = project.config.volume_container(owner.command(), info);
+    let other_image = (source != info.container).then(|| storage.current_image(source));
+    let image = other_image.as_ref().and_then(Option::as_ref).unwrap_or(image);
+    let mut volumes = of_image(owner.or_prepared(info.pre_start_of.as_deref()), info, image)?;
     volumes.retain(|point, volume| {
         let Some((above, mount)) = configured.iter().rfind(|(above, _)| point.starts_with(above)) else {
             return true;

@@ -420,7 +420,9 @@ impl InvocationWideSettings<'_> {
         let image_root = match convention {
             DefaultMountConvention::Vagga => None,
             DefaultMountConvention::Docker { .. } => {
-                Some(self.storage_path(&self.image(&info.container)?.root()))
+                let command = self.command.unwrap_or_default();
+                let image = self.image(self.project.config.volume_container(command, info))?;
+                Some(self.storage_path(&image.root()))
             }
         };
         let persistent = |target: &Path, volume: &PersistentVolumeOptions| {

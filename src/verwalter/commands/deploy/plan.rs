@@ -324,9 +324,10 @@ impl ReleasePlan {
                         "a setup step runs only once, before the application has a release or data",
                     );
                 }
-            } else if last_success(history, name)
-                .is_none_or(|last| last.image != job.image || !last.variables().eq(job.variables()))
-                || dependencies(new, name).into_iter().any(gets_other_volume)
+            } else if last_success(history, name).is_none_or(|last| {
+                let is_recreated = job.recreation.is_some() && job.recreation != last.recreation;
+                is_recreated || last.image != job.image || !last.variables().eq(job.variables())
+            }) || dependencies(new, name).into_iter().any(gets_other_volume)
             {
                 let action = if manifest.release().runs_jobs() {
                     ChangeAction::Run

@@ -144,6 +144,9 @@ impl ScheduledProcess {
                 parts[key] = json!(variables);
             }
         }
+        if let Some(token) = &self.spec.recreation {
+            parts["recreation"] = json!(token);
+        }
         parts.to_string()
     }
 }

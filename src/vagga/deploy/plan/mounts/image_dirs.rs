@@ -44,7 +44,7 @@ pub fn add_volumes(context: &DeploymentContext, services: &mut [MountedService])
             let owner = service.process.volume_owner();
             // A change of the image or of another service must not detach the volume.
             let is_deployed = service.deployed_volume(&point) == Some(&owner.volume_name(&point));
-            if is_deployed || owners.contains(&service.process.original_name) {
+            if is_deployed || owners.contains(&service.process.settings_name()) {
                 let added = image_volumes::declared(owner, &startup, |path| service.image_entry(path));
                 service.image_volumes.extend(added);
             }

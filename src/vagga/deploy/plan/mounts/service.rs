@@ -92,9 +92,11 @@ impl<'a> MountedService<'a> {
                 (Err(failure), _) => return Err(failure.with_context(&process.name)),
             }
             if matches!(info.run, CommandScriptOrArgv::Image(_)) {
+                let source = project.config.volume_container(&process.command, info);
+                let source = context.images.get(source).unwrap_or(image);
                 service.image_volumes =
-                    image_volumes::declared(process.volume_owner(), &image.startup, |path| {
-                        image.files.kind(path)
+                    image_volumes::declared(process.volume_owner(), &source.startup, |path| {
+                        source.files.kind(path)
                     });
             }
             service.image_files = Some(&*image.files);

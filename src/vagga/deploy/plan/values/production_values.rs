@@ -258,13 +258,7 @@ impl<'a> ProductionValues<'a> {
 
     /// Returns the names that `extra-variables` gives to `process`.
     pub fn extra_names(&self, process: &PlannedReleaseProcess) -> &[String] {
-        let names = self.file.config.extra_variables.get(
-            process
-                .info
-                .pre_start_of
-                .as_ref()
-                .unwrap_or(&process.original_name),
-        );
+        let names = self.file.config.extra_variables.get(&process.settings_name());
         names.map_or(&[], Vec::as_slice)
     }
 

@@ -47,7 +47,11 @@ impl ServiceGroupStateMachine {
             let after_start = member.rules.after_start.iter().copied();
             let not_started =
                 after_start.filter(move |other| self.members.get(*other).is_some_and(|m| !m.has_started()));
-            not_ready.chain(not_started).filter(move |other| {
+            // A `pre_start` step must not share the volumes with the previous instance of its service.
+            let prepared = member.rules.pre_start_of.into_iter();
+            let stopping =
+                prepared.filter(move |other| self.members.get(*other).is_some_and(|m| m.life.is_stopping()));
+            not_ready.chain(not_started).chain(stopping).filter(move |other| {
                 !member.skipped_dependencies.contains(other)
                     && self.members.get(*other).is_some_and(|m| !m.is_unselected)
             })

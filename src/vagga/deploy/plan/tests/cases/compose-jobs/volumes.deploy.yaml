@@ -1,0 +1,1 @@
+compose: {files: [compose.yaml, volumes.yaml]}
