@@ -43,11 +43,13 @@ pub fn merge_rotation_rules(
     let path = runtime.join("last-good/rotation.json");
     let text = std::fs::read(&path).unwrap_or_default();
     let previous: RotationRulesBySandbox = serde_json::from_slice(&text).unwrap_or_default();
-    let is_broken = |name: &str| match readings {
-        ConfigReadResult::Broken(_) => true,
-        ConfigReadResult::Good(sandboxes) => matches!(sandboxes.get(name), Some(ConfigReadResult::Broken(_))),
+    let is_unread = |name: &str| match readings {
+        ConfigReadResult::Good(sandboxes) => sandboxes
+            .get(name)
+            .is_some_and(|sandbox| !matches!(sandbox, ConfigReadResult::Good(_))),
+        _ => true,
     };
-    rules.extend(previous.into_iter().filter(|(name, _)| is_broken(name)));
+    rules.extend(previous.into_iter().filter(|(name, _)| is_unread(name)));
     let written = serde_json::to_vec(&rules)
         .map_err(io::Error::from)
         .and_then(|new_text| {

@@ -39,8 +39,6 @@ use crate::{history, image, policy};
 /// file's name.
 pub const READ_STALLED_MESSAGE: &str =
     "cannot be read: its file system is not responding, or the process that reads it crashed";
-/// The reading of a sandbox that was not selected. It keeps its active entries as an invalid one does, but has no problem.
-pub const NOT_SELECTED: &str = "the sandbox was not read";
 
 /// The result of loading all sandboxes, processes files and container files of a node.
 #[derive(Debug, Serialize, Deserialize)]
@@ -248,7 +246,7 @@ impl ConfigFilesReader<'_> {
             .as_ref()
             .is_some_and(|only| !only.contains(name))
         {
-            return ConfigReadResult::Broken(NOT_SELECTED.into());
+            return ConfigReadResult::Skipped;
         }
         match self.read_entries(name, path) {
             Ok(entries) => ConfigReadResult::Good(entries),
@@ -499,7 +497,7 @@ mod tests {
                     Some(ConfigReadResult::Good(entries)) => entries.get("web").cloned(),
                     _ => None,
                 },
-                ConfigReadResult::Broken(_) => None,
+                _ => None,
             }
         }
     }

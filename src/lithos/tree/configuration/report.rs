@@ -14,7 +14,6 @@ use sys::fs::replace;
 use sys::time::MonotonicTime;
 use sys::{pidfd, poll};
 
-use super::read::NOT_SELECTED;
 use crate::tree::lifecycle::{ConfigReadResult, DaemonConfigReadResults, SandboxConfigReadResults};
 
 /// The maximum size of a report file. Larger files are ignored.
@@ -115,6 +114,7 @@ pub fn from_read_results(
     };
     match readings {
         ConfigReadResult::Broken(text) => add_problem("", text),
+        ConfigReadResult::Skipped => {}
         ConfigReadResult::Good(sandboxes) => {
             for (name, sandbox) in sandboxes {
                 sandbox_errors(sandbox).for_each(|text| add_problem(name, text));
@@ -128,11 +128,11 @@ fn sandbox_errors(
     sandbox: &ConfigReadResult<DaemonConfigReadResults>,
 ) -> Box<dyn Iterator<Item = &String> + '_> {
     match sandbox {
-        ConfigReadResult::Broken(text) if text == NOT_SELECTED => Box::new(std::iter::empty()),
+        ConfigReadResult::Skipped => Box::new(std::iter::empty()),
         ConfigReadResult::Broken(text) => Box::new(std::iter::once(text)),
         ConfigReadResult::Good(entries) => Box::new(entries.values().filter_map(|entry| match entry {
             ConfigReadResult::Broken(text) => Some(text),
-            ConfigReadResult::Good(_) => None,
+            _ => None,
         })),
     }
 }

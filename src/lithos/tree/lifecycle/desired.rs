@@ -215,6 +215,8 @@ pub enum ConfigReadResult<T> {
     /// This part of the configuration is unreadable or invalid, for the given reason. Its last good version
     /// stays active.
     Broken(String),
+    /// The reload concerns only other sandboxes, so this one stays as it is.
+    Skipped,
 }
 
 /// The read results of one sandbox's daemon and job entries, keyed by process name.
@@ -263,10 +265,12 @@ pub fn look_up_entry(readings: &SandboxConfigReadResults, key: &str) -> DaemonCo
     };
     match sandboxes.get(sandbox) {
         None => DaemonConfigLookupResult::Removed,
-        Some(ConfigReadResult::Broken(_)) => DaemonConfigLookupResult::Unreadable,
+        Some(ConfigReadResult::Broken(_) | ConfigReadResult::Skipped) => DaemonConfigLookupResult::Unreadable,
         Some(ConfigReadResult::Good(entries)) => match entries.get(process) {
             None => DaemonConfigLookupResult::Removed,
-            Some(ConfigReadResult::Broken(_)) => DaemonConfigLookupResult::Unreadable,
+            Some(ConfigReadResult::Broken(_) | ConfigReadResult::Skipped) => {
+                DaemonConfigLookupResult::Unreadable
+            }
             Some(ConfigReadResult::Good(entry)) => DaemonConfigLookupResult::Configured(entry.clone()),
         },
     }
