@@ -5,23 +5,19 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 use verwalter_model::application::data::OPERATION_ACTION;
 use verwalter_model::application::input::ApplicationSettings;
+use verwalter_model::application::status::STATE_KEY;
 use verwalter_model::application::variables::NETWORK_ROLE;
 
 use super::SchedulerRun;
-use super::stored::{StoredApplication, networks};
+use super::stored::networks;
 use crate::json::{decode, fields, items};
 use crate::placement::{ClusterNode, Resource};
 use crate::releases::input::{NodeAction, ObservedNode, StepInput};
-use crate::releases::output::ApplicationSchedule;
 
 impl SchedulerRun<'_> {
-    /// `previous` is the decoded form of `stored`.
-    pub(super) fn step_input(
-        &self,
-        name: &str,
-        stored: &StoredApplication,
-        previous: ApplicationSchedule,
-    ) -> Result<StepInput, String> {
+    /// Leaves out `previous`, which an idle application does not need.
+    pub(super) fn step_input(&self, name: &str) -> Result<StepInput, String> {
+        let used = &networks(self.parent)[name];
         let (input, cluster) = (self.input, &self.placer.cluster);
         let settings: Option<ApplicationSettings> = decode(&input["applications"][name])?;
         let copy_of = settings.as_ref().and_then(|settings| settings.copy_of.as_deref());
@@ -30,11 +26,10 @@ impl SchedulerRun<'_> {
             now: cluster.now,
             leader_id: cluster.leader_id.clone(),
             are_sandboxes_unknown: input["applications_unknown"] == true,
-            is_network_claimed: previous.network.as_ref().is_some_and(|used| {
-                items(&input["applications"])
-                    .any(|other| other["network"] == used.network || other["bridge"] == used.bridge)
-            }),
-            previous,
+            is_network_claimed: settings.is_none()
+                && !used.is_null()
+                && items(&input["applications"])
+                    .any(|other| other["network"] == used["network"] || other["bridge"] == used["bridge"]),
             is_replicated: cluster.is_replicated,
             members: self.members.clone(),
             ..StepInput::default()
@@ -66,7 +61,8 @@ impl SchedulerRun<'_> {
                 request: text("request"),
             });
         }
-        self.add_releases(&mut step, &stored.state["retained"]["records"]["candidate"])?;
+        let state = &self.parent[STATE_KEY]["applications"][name];
+        self.add_releases(&mut step, &state["retained"]["records"]["candidate"])?;
         Ok(StepInput { settings, ..step })
     }
 

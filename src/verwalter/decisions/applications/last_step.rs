@@ -17,7 +17,10 @@ use crate::releases::placement::{PlacementRequest, ServicePlacement};
 const MAX_IDLE_PERIOD: Duration = Duration::from_secs(60);
 
 pub(super) struct LastStep {
+    /// The input without `previous`.
     pub input: StepInput,
+    /// Whether the step has left the schedule as it was.
+    pub is_stable: bool,
     pub output: StepOutput,
     pub placements: Vec<(PlacementRequest, ServicePlacement)>,
     pub result: StepResult,
@@ -30,6 +33,7 @@ impl LastStep {
         let due_at = self.output.effects.next_run_at;
         if !(start..start + MAX_IDLE_PERIOD).contains(&input.now)
             || due_at.is_some_and(|time| time <= input.now)
+            || !self.is_stable
             || !self.is_idle()
         {
             return false;
@@ -43,12 +47,13 @@ impl LastStep {
             node.is_applied = true;
             node.is_network_applied = true;
         }
-        // The comparison includes `previous`, so it fails unless the last step has left the schedule as it was.
         confirmed == self.input
     }
 
     fn is_idle(&self) -> bool {
-        self.output.status.as_ref().is_some_and(|status| {
+        // A removed application has no status, and is idle once its network is gone.
+        let is_gone = self.output.schedule.network.is_none();
+        self.output.status.as_ref().map_or(is_gone, |status| {
             let mut states = status.services.values().map(|service| service.state);
             !status.is_changing()
                 && !self.result.stored.has_rollout()

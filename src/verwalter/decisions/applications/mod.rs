@@ -203,16 +203,13 @@ impl SchedulerRun<'_> {
                 settings["network"].as_str().unwrap_or_default()
             ));
         }
-        let stored = StoredApplication::read(self.parent, name);
         // A rollback of the schedule or another leader's schedule outdates the last step.
-        let earlier = last.take().filter(|last| last.result.stored == stored);
-        let previous = match &earlier {
-            Some(earlier) => earlier.output.schedule.clone(),
-            None => stored.decode()?,
-        };
-        let input = self.step_input(name, &stored, previous)?;
+        let mut earlier = last
+            .take()
+            .filter(|last| last.result.stored.is_in(self.parent, name));
+        let mut input = self.step_input(name)?;
         let mut responses = BTreeMap::new();
-        if let Some(earlier) = earlier.filter(|earlier| earlier.is_repeated_by(&input)) {
+        if let Some(earlier) = earlier.take_if(|earlier| earlier.is_repeated_by(&input)) {
             // The services reserve their resources in every run, and the placer may move them.
             let mut has_moved = false;
             for (request, before) in &earlier.placements {
@@ -223,6 +220,12 @@ impl SchedulerRun<'_> {
             if !has_moved {
                 return Ok(last.insert(earlier).result.clone());
             }
+            input.previous = earlier.output.schedule;
+        } else {
+            input.previous = match earlier {
+                Some(earlier) => earlier.output.schedule,
+                None => StoredApplication::read(self.parent, name).decode()?,
+            };
         }
         let mut placements = Vec::new();
         let output = releases::step(&input, &mut |request| {
@@ -242,6 +245,7 @@ impl SchedulerRun<'_> {
             effects: output.effects.clone(),
         };
         *last = Some(LastStep {
+            is_stable: std::mem::take(&mut input.previous) == output.schedule,
             input,
             output,
             placements,
@@ -295,17 +299,14 @@ impl SchedulerRun<'_> {
             };
         }
         let placed = BTreeMap::from_iter(request.hosts.iter().map(|host| (host.clone(), request.instances)));
-        let setting = if request.is_replicated {
-            "replica-nodes"
-        } else {
-            "data"
+        let advice = match request.is_replicated {
+            true => format!("change `replica-nodes` in the sandbox of {name}"),
+            false => "drain with --move-data".into(),
         };
         let mut pin = Pin {
             placed: placed.clone(),
             missing: 0,
-            reason: format!(
-                "it stays with its data; to move it, change `{setting}` in the sandbox of {name}"
-            ),
+            reason: format!("it stays with its data; to move it, {advice}"),
         };
         pin.placed.retain(|host, _| self.placer.cluster.is_up(host));
         if !pin.placed.is_empty() {

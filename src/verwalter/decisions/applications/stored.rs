@@ -42,6 +42,18 @@ impl StoredApplication {
         }
     }
 
+    /// Returns whether [`Self::read`] would return this value.
+    pub fn is_in(&self, schedule: &Value, name: &str) -> bool {
+        let roles =
+            fields(&schedule["nodes"]).filter_map(|(host, node)| Some((host, node["roles"].get(name)?)));
+        self.state == schedule[STATE_KEY]["applications"][name]
+            && self.rollout == schedule[rollout::KEY][name]
+            && self.watch == schedule[WATCH_KEY][name]
+            && self.variables == schedule["roles"][name]
+            && self.network == networks(schedule)[name]
+            && roles.eq(&self.roles)
+    }
+
     pub fn write(self, schedule: &mut Value, name: &str) {
         let mut set = |path: &[&str], value: Value| {
             if !value.is_null() {

@@ -27,7 +27,7 @@ pub struct StepInput {
     pub settings: Option<ApplicationSettings>,
     /// Whether the leader has not read its sandboxes yet.
     pub are_sandboxes_unknown: bool,
-    /// Whether any sandbox has the subnet or the bridge of `previous`.
+    /// Whether the application has no sandbox, and another one has the subnet or the bridge of `previous`.
     pub is_network_claimed: bool,
     pub previous: ApplicationSchedule,
     /// For a copy, the network of its parent in the previous schedule.

@@ -40,7 +40,6 @@ use sys::inotify::InotifyWatcher;
 use sys::path::ConfinedRootDir;
 use sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags};
 use sys::time::UnixTime;
-use verwalter_decisions::applications::ApplicationScheduler;
 use verwalter_model::application::status::{STATE_KEY, has_application_state};
 use verwalter_model::schedule::canonical;
 
@@ -99,7 +98,7 @@ impl From<SchedulerResultAndOutput> for SchedulerRunReport {
 
 /// A scheduler that is loaded and ready to run: `scheduler.wasm` if it exists, otherwise `main.lua` or the built-in one.
 pub enum LoadedScheduler {
-    Builtin(ApplicationScheduler),
+    Builtin(builtin::BuiltinScheduler),
     /// A scheduler loaded from `main.lua`.
     Lua(lua::LuaScheduler),
     /// A scheduler loaded from `scheduler.wasm`.
@@ -124,7 +123,7 @@ impl LoadedScheduler {
     /// Runs the scheduler with the JSON input `state`.
     pub fn run(&mut self, state: &str) -> SchedulerResultAndOutput {
         let mut outcome = match self {
-            LoadedScheduler::Builtin(scheduler) => builtin::run(scheduler, state),
+            LoadedScheduler::Builtin(scheduler) => scheduler.run(state),
             LoadedScheduler::Lua(loaded_scheduler) => loaded_scheduler.run(state),
             #[cfg(feature = "wasm")]
             LoadedScheduler::Wasm(module) => module.run(state),
@@ -219,7 +218,7 @@ pub fn serve(config: &Path, limits: SchedulerResourceLimits) -> io::Result<i32> 
     let code = read_files(config, InotifyWatcher::from(watch), allows_builtin, &mut channel)?;
     confinement::install_seccomp_filter()?;
     let loaded = code.and_then(|code| match allows_builtin && !code.has_scheduler() {
-        true => Ok(LoadedScheduler::Builtin(ApplicationScheduler::default())),
+        true => Ok(LoadedScheduler::Builtin(Default::default())),
         false => LoadedScheduler::load(code, limits),
     });
     let mut loaded_scheduler = match loaded {
@@ -381,14 +380,11 @@ fn respond(
             Err(reason) => channel.send(SchedulerWorkerMessageKind::Failed, &reason),
         },
         _ => {
-            let mut report = SchedulerRunReport::from(outcome);
-            let mut text = canonical::to_json(&report);
-            if matches!(loaded_scheduler, LoadedScheduler::Builtin(_))
-                && let Err(reason) = outcome::check_schedule_size(&text)
-            {
-                (report.schedule, report.error) = (None, Some(reason));
-                text = canonical::to_json(&report);
-            }
+            let report = SchedulerRunReport::from(outcome);
+            let text = match loaded_scheduler {
+                LoadedScheduler::Builtin(scheduler) => scheduler.encode(report),
+                _ => canonical::to_json(&report),
+            };
             channel.send(SchedulerWorkerMessageKind::Result, &text)
         }
     }

@@ -50,7 +50,8 @@ pub struct SchedulerResultAndOutput {
 }
 
 pub fn parse_input(text: &str) -> Result<Value, String> {
-    serde_json::from_str(text).map_err(|e| {
+    // Unlike `serde_json::from_str`, this function is not generic, so it has the library's higher optimization level.
+    text.parse::<Value>().map_err(|e| {
         format!(
             "the scheduler input is not valid JSON: {e}; if it comes from a file, save it again from \
              /v1/scheduler_input on the leader"
