@@ -102,6 +102,9 @@ YAML
     signal_unit "$node" CONT verwalter
     within 60 has_instances 3 web
     [ "$(instances worker)" = "$old" ]
+    prints '^home: gamma, which does not run cache, web, worker$' shop ps
+    return_to_data_node
+    prints '^home: gamma$' shop ps
 }
 
 @test "a drain loses no request, and never moves the database" {
@@ -113,9 +116,8 @@ YAML
     on alpha verwalter drain --undo beta
     run -10 on alpha verwalter drain gamma
     within 60 not prints '^gamma:' instances 'cache|web|worker'
-    on alpha verwalter drain --undo gamma
+    return_to_data_node
     on alpha verwalter balance shop
-    within 60 prints '^gamma:' instances web
     load_stop
     [ "$(instances db)" = "$database" ]
     [ -z "$(find "$CLUSTER"/{alpha,beta}/lib/lithos-data -path '*/shop/db' 2>/dev/null)" ]
@@ -148,5 +150,6 @@ data_node_serves() {
         for process in db cache worker; do within 60 has_instances 1 "$process"; done
         within 60 has_instances 3 web
     done
+    return_to_data_node
     within 60 serves one
 }

@@ -157,16 +157,21 @@ has_instances() { [ "$(instances "${@:2}" | wc -l)" -eq "$1" ]; }
 # node_of PROCESS [APPLICATION]
 node_of() { instances "$@" | cut -d: -f1 | grep .; }
 
-# move_off_data_node PROCESS: for a cluster whose data node is gamma.
+# move_off_data_node PROCESS: drains the data node, which must be gamma.
 move_off_data_node() {
-    if [ "$(node_of "$1")" = gamma ]; then
-        run on alpha verwalter drain gamma
-        # The database stays, so the command does not wait for the other instances to exit.
-        within 60 not prints '^gamma:' instances 'cache|web|worker'
-        on alpha verwalter drain --undo gamma
-    fi
+    run on alpha verwalter drain gamma
+    # The database stays, so the command does not wait for the other instances to exit.
+    within 60 not prints '^gamma:' instances 'cache|web|worker'
     within 60 has_instances 1 "$1"
-    [ "$(node_of "$1")" != gamma ]
+}
+
+is_only_on_data_node() { [ "$(node_of "$1")" = gamma ]; }
+
+return_to_data_node() {
+    on alpha verwalter drain --undo gamma
+    for process in cache worker; do within 60 is_only_on_data_node "$process"; done
+    within 60 prints '^gamma:' instances web
+    within 60 has_instances 3 web
 }
 
 # shares_no_line A B

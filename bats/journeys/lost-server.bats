@@ -116,6 +116,7 @@ PY
     server_boot "$dead_node"
     has_cache_returned() { [ "$(node_of cache)" = "$dead_node" ]; }
     within 90 has_cache_returned
+    return_to_data_node
     within 90 is_healthy
 }
 

@@ -412,7 +412,6 @@ impl Scenario {
             self.act(json!({"action": "drain", "host": host, "undo": true}));
         }
         self.settle()?;
-        self.act(json!({"action": "balance"}));
         self.run(12)?;
         self.settle()?;
         self.reboot_home_alone()

@@ -182,6 +182,7 @@ pub fn processes_text(application: &str, view: &ApplicationClusterView) -> Strin
                 operation.kind, operation.target
             )
         }))
+        .chain(home_summary(report))
         .chain(own_proxy.map(|_| format!("{application}: {UNMEASURED_WITH_OWN_PROXY}")))
         .chain(waiting.map(|subject| format!("the release is waiting for {subject}")))
         .chain(problems(view))
@@ -210,6 +211,10 @@ pub fn processes_text(application: &str, view: &ApplicationClusterView) -> Strin
             ReleaseProcessKind::Job if job.is_none() && report.status.needs_jobs => {
                 (String::new(), "no run on the restored data".into())
             }
+            // The home starts the runs, but only a leader collects their results.
+            ReleaseProcessKind::Command if report.no_leader_reason.is_some() => {
+                (String::new(), "unknown without a leader".into())
+            }
             _ => (
                 job.map(|job| job.node.clone()).unwrap_or_default(),
                 job_state(job),
@@ -222,6 +227,21 @@ pub fn processes_text(application: &str, view: &ApplicationClusterView) -> Strin
         "{}\n{}{problems}",
         sanitize_for_terminal(&heading.join(" ")),
         table(&rows)
+    )
+}
+
+/// A service is missing from the home for lack of memory, during a drain, or until the first `balance` after an upgrade.
+fn home_summary(report: &ApplicationReport) -> Option<String> {
+    let home = report.status.home.as_ref().filter(|_| report.nodes.len() > 1)?;
+    let missing = report.processes.iter().filter(|(_, process)| {
+        let placement = &process.placement;
+        process.kind == ReleaseProcessKind::Service && !placement.is_empty() && !placement.contains_key(home)
+    });
+    Some(
+        match &*Vec::from_iter(missing.map(|(name, _)| &**name)).join(", ") {
+            "" => format!("home: {home}"),
+            names => format!("home: {home}, which does not run {names}"),
+        },
     )
 }
 
@@ -370,6 +390,7 @@ pub fn processes_json(application: &str, view: &ApplicationClusterView) -> Value
         "incoming_version": incoming_version(report).map(|(version, _)| version),
         "domains": report.domains,
         "data_node": report.data_node.as_ref().filter(|_| !report.status.is_stateless),
+        "home": report.status.home,
         "last_backup_at": report.status.data.as_ref().and_then(|data| data.last_backup_at),
         "database_log": report.status.data.as_ref().and_then(|data| data.log.as_ref()),
         "processes": Map::from_iter(processes),

@@ -134,6 +134,7 @@ impl ApplicationView<'_, '_> {
             services,
             own_proxy_scheme: self.own_proxy_ports().map(|_| scheme.into()),
             copy: self.copy_status(),
+            home: self.network.home().current().cloned(),
             awaiting_node: effects.awaiting_node.clone(),
             needs_jobs: self.jobs.are_needed(),
             jobs: self.jobs.statuses(self.state.running()),

@@ -94,6 +94,9 @@ pub struct ApplicationStatus {
     /// The services of the release that runs or is being rolled out.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub services: BTreeMap<String, ServiceHealth>,
+    /// The node that runs the application without a leader, or the one that stands in for it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub home: Option<String>,
     /// The single workers and scheduled commands that wait for an unreachable node.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub awaiting_node: BTreeSet<String>,

@@ -74,11 +74,21 @@ impl NetworkStep<'_> {
         });
         let home = &mut self.network.home;
         (home.node, home.interim_node, home.origins) = (node, interim_node, origins);
+        // A drained data node stays the home, and gets its instances back when the drain ends.
+        let is_drained = |host: &&String| self.input.nodes.get(*host).is_some_and(|node| node.is_drained);
+        if let Some(host) = home.node.as_ref().filter(is_drained) {
+            let names = self.rollout.services(version).map(|(name, _)| name);
+            let leaving = names.filter(|name| self.input.previous_entry(host, name).is_some());
+            home.pending_services.extend(leaving.cloned());
+        }
         if let Some(host) = home
             .current()
             .filter(|host| before.current().is_some_and(|old| old != *host))
         {
-            self.effects.changes.push(format!("the home is now {host}"));
+            self.effects.changes.push(match (&home.interim_node, &home.node) {
+                (Some(_), Some(off)) => format!("{host} stands in for the home, {off}"),
+                _ => format!("the home is now {host}"),
+            });
             // A single instance that has its files on a third node stays there.
             let former_home = before.node.as_ref().filter(|_| before.node != home.node);
             let following = self.rollout.services(version).filter(|(name, service)| {

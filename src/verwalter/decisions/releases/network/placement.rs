@@ -256,7 +256,7 @@ impl NetworkStep<'_> {
                  lower its `memory`"));
         }
         if node.is_drained {
-            self.effects.warn(Some(&request.service), format!("its data is on {host}, which is drained; it stays there until you change `data` in the sandbox"));
+            self.effects.warn(Some(&request.service), format!("its data is on {host}, which is drained; to move it, run `verwalter drain --move-data {host}`"));
         }
     }
 

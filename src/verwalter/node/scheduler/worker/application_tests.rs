@@ -478,12 +478,17 @@ fn a_schedule_without_a_home_moves_no_instance() {
     let mut cluster = Cluster::running(BUILT_IN, json!({"web": {"instances": 1}}));
     cluster.act(json!({"action": "drain", "host": "b"}));
     cluster.run(10);
-    cluster.act(json!({"action": "drain", "host": "b", "undo": true}));
     let before = ["web", "worker"].map(|service| cluster.placement(service));
     let state = cluster.schedule["application_state"]["applications"]["shop"]
         .as_object_mut()
         .unwrap();
     assert!(state.remove("home").is_some() && state.remove("claims").is_some());
+    cluster.act(json!({"action": "drain", "host": "b", "undo": true}));
+    cluster.deploy("shop", shop("shop.2", json!({"web": {"instances": 1}})));
+    // An upgrade restarts each daemon.
+    for host in ["b", "c"] {
+        cluster.interrupt(host, 1);
+    }
     for _ in 0..5 {
         cluster.run_after(30, 1);
         assert_eq!(
@@ -491,6 +496,9 @@ fn a_schedule_without_a_home_moves_no_instance() {
             before
         );
     }
+    cluster.act(json!({"action": "balance"}));
+    cluster.run_without_failed_requests(8);
+    assert_eq!(cluster.on_data_node(), [1, 1]);
 }
 
 #[test]
@@ -506,20 +514,15 @@ fn the_data_node_runs_every_service_also_after_an_outage() {
 }
 
 #[test]
-fn running_instances_move_to_the_data_node_only_on_request() {
+fn the_instances_return_to_the_data_node_after_its_drain() {
     let mut cluster = Cluster::running(BUILT_IN, json!({"web": {"instances": 2}}));
     cluster.act(json!({"action": "drain", "host": "b"}));
-    cluster.run(5);
-    cluster.act(json!({"action": "drain", "host": "b", "undo": true}));
-    cluster.deploy("shop", shop("shop.2", json!({"web": {"instances": 2}})));
-    // An upgrade restarts each daemon.
-    for host in ["b", "c"] {
-        cluster.interrupt(host, 1);
-    }
+    cluster.run(10);
     assert_eq!(cluster.on_data_node(), [0, 0]);
-    cluster.act(json!({"action": "balance"}));
-    cluster.run_without_failed_requests(8);
+    cluster.act(json!({"action": "drain", "host": "b", "undo": true}));
+    cluster.run_without_failed_requests(10);
     assert_eq!(cluster.on_data_node(), [1, 1]);
+    assert_eq!(cluster.status()["home"], "b");
 }
 
 #[test]

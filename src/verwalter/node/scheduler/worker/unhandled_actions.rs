@@ -114,7 +114,8 @@ fn check_toolbox_action(button: &Value, state: &Value, schedule: &Map<String, Va
         action @ ("data" | "drain" | "off" | "replica") if !button["host"].is_string() => {
             Some(format!("action {action:?} needs host=NODE"))
         }
-        "balance" | "drain" | "off" | OPERATION_ACTION => None,
+        "balance" | "drain" | OPERATION_ACTION => None,
+        "off" => check_off(button, state),
         "move" => check_move(role, button, state).err(),
         "data" => check_data(role, button, state, schedule),
         "replica" => check_replica(role, button, state, schedule),
@@ -152,6 +153,18 @@ fn check_data(role: &str, button: &Value, state: &Value, schedule: &Map<String, 
     } else {
         None
     }
+}
+
+/// A removed node can be confirmed as long as the schedule has a record of it.
+fn check_off(button: &Value, state: &Value) -> Option<String> {
+    let (host, parent) = (button["host"].as_str()?, &state["parents"][0]);
+    let mut peers = state["peers"].as_object().into_iter().flat_map(Map::values);
+    let mut singletons = parent["once"].as_object().into_iter().flat_map(Map::values);
+    let is_known = state["current_host"] == host
+        || peers.any(|peer| peer["hostname"] == host)
+        || !parent[STATE_KEY]["members"][host].is_null()
+        || singletons.any(|record| !record["on"][host].is_null() || !record["at"][host].is_null());
+    (!is_known).then(|| format!("unknown node {host:?}; `verwalter nodes` lists the nodes"))
 }
 
 fn is_up(host: &Value, state: &Value) -> bool {
@@ -256,7 +269,8 @@ mod tests {
     /// empty string if there is none. `source` is the Lua code of the scheduler, which is not executed. The
     /// function assumes that the scheduler turned the sample [`schedule`] into `result`.
     fn error(source: &str, button: &Value, result: &Value) -> String {
-        let state = json!({"parents": [schedule()], "actions": {"7": {"button": button}}});
+        let state =
+            json!({"current_host": "a", "parents": [schedule()], "actions": {"7": {"button": button}}});
         let mut responses = OperatorActionResponses::new();
         let words = LuaSourceWords::from_code(&SchedulerSourceFiles::from_texts(&[("main", source)]));
         words.reject_unhandled(&state, result.as_object().unwrap(), &mut responses);
@@ -291,6 +305,10 @@ mod tests {
                 "unknown role \"shpo\"",
             ),
             (json!({"role": "shop", "action": "off"}), "needs host=NODE"),
+            (
+                json!({"role": "shop", "action": "off", "host": "x"}),
+                "unknown node",
+            ),
             (
                 json!({"role": "shop", "action": "move", "daemon": "web"}),
                 "has a persistent volume",
