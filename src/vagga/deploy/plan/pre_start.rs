@@ -82,7 +82,7 @@ fn check_new_volumes(
         let exists = running.is_some_and(|old| old.volumes.values().any(|old| *old == volume.value.name));
         if !exists && image.files.has_files_in(point) {
             let point = point.display();
-            problems.ask_to_accept(
+            problems.ask_to_accept_loss(
                 context.file,
                 [format!("empty-volume:{}={point}", step.name)],
                 format!(

@@ -142,7 +142,7 @@ fn record_volumes(process: &mut PlannedReleaseProcess, origins: BTreeMap<PathBuf
 pub fn report(context: &DeploymentContext, processes: &[PlannedReleaseProcess]) {
     for process in processes
         .iter()
-        .filter(|process| !process.is_on_demand() && !process.is_copy())
+        .filter(|process| !process.is_on_demand() && process.name == process.settings_name())
     {
         let previous = context.deployed.processes.get(&process.name);
         for (point, volume) in &process.release.volumes {
