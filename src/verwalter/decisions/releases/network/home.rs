@@ -101,6 +101,15 @@ impl NetworkStep<'_> {
         }
     }
 
+    /// Returns whether the placer has been free to move an instance to the home, which may have lacked the memory. An
+    /// outage can keep the instance on its node, or lead it to its origin or to a stand-in.
+    pub(super) fn has_followed_home(&self, request: &PlacementRequest) -> bool {
+        let placed = self.network.placements[&request.service].placed.iter();
+        let reachable = placed.filter(|(host, _)| self.input.node_if_up(host).is_some());
+        request.preferred_host == self.network.home.node
+            && reachable.map(|(_, count)| count).sum::<u32>() >= request.instances
+    }
+
     /// The node may be unreachable.
     fn is_in_service(&self, host: &str) -> bool {
         self.network.is_connected(host) && self.input.nodes.get(host).is_some_and(|node| !node.is_drained)

@@ -1,7 +1,7 @@
 //! Determines the services that need nodes. The placer chooses the nodes, because applications share them with
 //! the roles of a custom scheduler.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde_derive::{Deserialize, Serialize};
@@ -92,13 +92,10 @@ impl NetworkStep<'_> {
         let hosts = Vec::from_iter(hosts.cloned());
         let has_node_returned = self.track_vacated_nodes(&hosts);
         let can_fill_home = self.is_settled() && home.as_ref().is_some_and(|host| hosts.contains(host));
+        let wanted = self.wanted_services();
         let pending = &mut self.network.home.pending_services;
-        let following = if can_fill_home {
-            std::mem::take(pending)
-        } else {
-            BTreeSet::new()
-        };
-        let mut requests = Vec::from_iter(self.wanted_services());
+        pending.retain(|name| wanted.get(name).is_some_and(|request| !request.has_volume));
+        let mut requests = Vec::from_iter(wanted);
         // Services with volumes reserve their memory first, because no other node can run them.
         requests.sort_by_key(|(_, request)| !request.has_volume);
         for (name, mut request) in requests {
@@ -107,7 +104,8 @@ impl NetworkStep<'_> {
             } else if !request.has_volume {
                 // Moving a single instance would discard its files, and what it holds in memory, such as a queue.
                 let undoes_outage = has_node_returned && request.instances > 1;
-                request.rebalance = following.contains(&name) || undoes_outage;
+                let follows_home = can_fill_home && self.network.home.pending_services.contains(&name);
+                request.rebalance = follows_home || undoes_outage;
                 request.hosts.clone_from(&hosts);
                 let origin = self
                     .network
@@ -117,6 +115,9 @@ impl NetworkStep<'_> {
                     .filter(|host| hosts.contains(host));
                 request.preferred_host = origin.or(home.as_ref()).cloned();
                 self.place_movable(&request, placer, base);
+                if follows_home && self.has_followed_home(&request) {
+                    self.network.home.pending_services.remove(&name);
+                }
                 continue;
             } else {
                 changes.data.push(DataChange::Claim(name.clone()));
