@@ -50,6 +50,7 @@ class Context:
 
     difference: Difference
     services: Document
+    previous_services: Document
     step: Step
     docker: Observation
     # The services that an earlier step has crashed.
@@ -134,7 +135,7 @@ def keeps_tmpfs_mode(context: Context) -> bool:
 
 
 def has_default_mode(context: Context) -> bool:
-    files = context.granted_files("inline", "from_variable")
+    files = context.granted_files("inline", "page", "from_variable")
     return any("mode" not in file for file in files) and context.values in (("444", "644"), ("0", "1"))
 
 
@@ -162,12 +163,13 @@ def has_owner(context: Context) -> bool:
 
 
 def has_swapped_user(context: Context) -> bool:
-    """Every service that mounts the directory sees the files that such a user has written."""
-    if not context.mentions("volumes", "/uploads"):
-        return False
-    writers = [name for name, service in context.services.items() if "/uploads" in json.dumps(service.get("volumes"))]
-    names = writers if context.difference.field.aspect == "content" else [context.difference.field.service]
-    return any(not context.docker.get(Field(name, "user"), "").startswith("0:") for name in names)
+    """Such a user can write to root's directories, and every service that shares one sees these files."""
+    mounting = [name for name, service in context.services.items() if "/uploads" in json.dumps(service.get("volumes"))]
+    swapped = [name for name in mounting if not context.docker.get(Field(name, "user"), "").startswith("0:")]
+    if context.difference.field.aspect != "content":
+        return context.difference.field.service in swapped
+    expected, actual = (set(str(value).split()) for value in context.values)
+    return expected < actual and all(name.rpartition(".")[0] in swapped for name in actual - expected)
 
 
 def is_link_alias(context: Context) -> bool:
@@ -206,7 +208,9 @@ def is_name_of_exited_service(context: Context) -> bool:
 
 def is_edit_without_effect(context: Context, unobserved_keys: tuple[str, ...]) -> bool:
     """The other fields report an edit that has not reached the instance, except for the keys that the probe cannot observe."""
-    return context.values == ("True", "False") and context.step.key not in unobserved_keys
+    policies = {services.get(context.step.service, {}).get("restart", "no") for services in (context.services, context.previous_services)}
+    spells_out_default = context.step.key == "restart" and policies == {"no"}
+    return context.values == ("True", "False") and (context.step.key not in unobserved_keys or spells_out_default)
 
 
 def lacks_rare_capabilities(context: Context) -> bool:
@@ -260,7 +264,7 @@ NAMED = {
                         lambda it: is_edit_without_effect(it, LIFECYCLE_KEYS)),
         NamedDifference(DEVELOPMENT_HELP, "Edit without an effect in development", "content .*", keeps_files_of_exited_service),
         NamedDifference(DEVELOPMENT_HELP, "Non-root user with a writable project mount: the user and root trade places as file owners",
-                        "(owner|writable) .*|content /uploads", has_swapped_user),
+                        "(owner|writable|content) .*", has_swapped_user),
         NamedDifference(DEVELOPMENT_HELP, "Private file: a non-root user gets its own copy of a read-only mount or secret",
                         "(owner|content) .*", lambda it: belongs_to_user(it, "from_file")),
         NamedDifference(TABLE, "On [`127.0.0.1`, and not below 1024]", "public port .*", is_loopback_port),
@@ -319,10 +323,11 @@ def manual_problems() -> list[str]:
 
 def without_named(differences: list[Difference], case: Case, step: int, docker: Observation) -> list[Difference]:
     services = document_at(case, step)["services"]
+    previous_services = document_at(case, max(step - 1, 0))["services"]
     crashed = {earlier.service for earlier in case.steps[:step] if earlier.operation == "crash"}
 
     def is_named(difference: Difference) -> bool:
-        context = Context(difference, services, case.steps[step], docker, crashed)
+        context = Context(difference, services, previous_services, case.steps[step], docker, crashed)
         field = f"{difference.field.aspect} {difference.field.subject}".strip()
         return any(re.fullmatch(named.fields, field) and named.applies(context) for named in NAMED[difference.tool])
 

@@ -336,6 +336,10 @@ fn a_value_of_the_wrong_kind_is_refused_with_its_line() {
         ("user: a\n    tty: maybe", "`tty` must be true or false"),
         ("user: a\n    restart: sometimes", "unknown restart policy"),
         (
+            "deploy: {resources: {limits: {memory: 1g}}}\n    mem_limit: 64m",
+            "`mem_limit` conflicts with `deploy.resources.limits`",
+        ),
+        (
             "logging:\n      drivr: local",
             "unknown key \"drivr\"; did you mean \"driver\"?",
         ),

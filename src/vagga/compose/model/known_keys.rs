@@ -9,7 +9,7 @@ use common::config::suggest;
 use super::key_schema::{Shape, keys_of};
 use super::key_table::{NULLABLE_KEYS, SET_KEYS};
 use super::mounts::MountKind;
-use super::{ComposeService, key_table, spec};
+use super::{ComposeService, key_table, limits, spec};
 use crate::load::tree::{ComposeYamlNode, ComposeYamlValue};
 
 /// Fails with a line for each unknown key, unfit value or undefined network of the merged Compose files.
@@ -192,6 +192,36 @@ fn conflicts(item: &ComposeYamlNode) -> Vec<String> {
             let location = &node.location;
             lines.push(format!(
                 "{location}: `{first}` cannot be combined with `{second}`; remove one of them"
+            ));
+        }
+    }
+    let amount = |node: &ComposeYamlNode| node.text().and_then(limits::parse_size).unwrap_or_default();
+    for (short, section, long) in [
+        ("cpus", "deploy.resources.limits", "deploy.resources.limits.cpus"),
+        (
+            "mem_limit",
+            "deploy.resources.limits",
+            "deploy.resources.limits.memory",
+        ),
+        (
+            "pids_limit",
+            "deploy.resources.limits",
+            "deploy.resources.limits.pids",
+        ),
+        (
+            "mem_reservation",
+            "deploy.resources.reservations",
+            "deploy.resources.reservations.memory",
+        ),
+        ("scale", "deploy.replicas", "deploy.replicas"),
+    ] {
+        if let (Some(node), Some(_)) = (find(short), find(section))
+            && (amount(node) != 0.0 || short == "scale")
+            && amount(node) != find(long).map_or(0.0, amount)
+        {
+            let location = &node.location;
+            lines.push(format!(
+                "{location}: `{short}` conflicts with `{section}`; set only `{long}`"
             ));
         }
     }
