@@ -477,6 +477,12 @@ services:
 YAML
     vagga up -d
     [ "$(vagga exec web ls /cache /generated | xargs)" = '/cache: first second seed /generated: first' ]
+    for renew in 'up -d -V web' 'rm -fsv web' 'down -v web'; do
+        vagga exec web touch /generated/old
+        vagga $renew
+        vagga up -d
+        [ "$(vagga exec web ls /generated)" = first ]
+    done
 }
 
 @test "a failed hook fails up, unless ignore-unsupported has turned it off" {

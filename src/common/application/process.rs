@@ -179,6 +179,9 @@ pub struct ReleaseProcess {
     /// Whether a job runs only before the application's first release.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_setup: bool,
+    /// The service that has this job among its `pre_start` steps. All steps run if the service or one of them changes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub prepares: Option<String>,
     /// The times at which a command runs; see [`job_schedule`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub schedule: Option<String>,
@@ -222,6 +225,13 @@ pub struct ReleaseProcess {
 }
 
 impl ReleaseProcess {
+    /// Returns whether a change of the process `other`, whose name is `name`, repeats this job.
+    pub fn repeats_with(&self, name: &str, other: &ReleaseProcess) -> bool {
+        self.prepares
+            .as_ref()
+            .is_some_and(|service| service == name || other.prepares == self.prepares)
+    }
+
     /// Returns whether only the container file names the process's volumes. Reading that file needs the image.
     pub fn has_unlisted_volumes(&self) -> bool {
         self.has_volume && self.volumes.is_empty()

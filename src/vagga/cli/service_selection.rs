@@ -22,6 +22,11 @@ impl SelectedService<'_> {
     fn is(&self, group: &str, name: &str) -> bool {
         self.name == name && base_group_name(self.group) == base_group_name(group)
     }
+
+    /// Returns whether this is the service `name` or one of its `pre_start` steps.
+    fn belongs_to(&self, group: &str, name: &str) -> bool {
+        self.is(group, name) || self.is(group, self.name) && self.config.pre_start_of.as_deref() == Some(name)
+    }
 }
 
 pub struct ServiceSelection<'a> {
@@ -53,14 +58,18 @@ impl<'a> ServiceSelection<'a> {
                 groups.push(group);
                 services.extend(all.iter().filter(|service| service.group == group));
             } else {
-                services.push(find_service(&all, name)?);
+                let found = find_service(&all, name)?;
+                services.extend(
+                    all.iter()
+                        .filter(|other| other.belongs_to(found.group, found.name)),
+                );
             }
         }
         Ok(ServiceSelection { services, groups })
     }
 
     pub fn exclude(&mut self, group: &str, name: &str) {
-        self.services.retain(|service| !service.is(group, name));
+        self.services.retain(|service| !service.belongs_to(group, name));
     }
 
     /// Removes the Compose services that have no record.

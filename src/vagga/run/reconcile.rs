@@ -32,11 +32,17 @@ pub struct DesiredGroup<'a> {
 }
 
 impl DesiredGroup<'_> {
-    /// Returns the services that the command line names, without their dependencies.
+    /// Returns the services that the command line names, with their `pre_start` steps but without their dependencies.
     fn named_services(&self) -> impl Iterator<Item = &str> {
-        select_services(&self.config.children, &self.args.up.named, &self.args.exclude)
-            .into_iter()
-            .map(|(name, _)| name)
+        let named = select_services(&self.config.children, &self.args.up.named, &self.args.exclude);
+        let all = select_services(&self.config.children, &[], &self.args.exclude).into_iter();
+        all.filter_map(move |(name, command)| {
+            let prepared = command.info().pre_start_of.as_deref();
+            let is_named = named
+                .iter()
+                .any(|(other, _)| *other == name || Some(*other) == prepared);
+            is_named.then_some(name)
+        })
     }
 
     /// Returns the services that are recreated even if their settings are the same.

@@ -144,6 +144,7 @@ impl PlannedReleaseProcess {
         }
         let order = record.update_order.as_ref().map(|order| order.value);
         let volumes = record.volumes.iter();
+        self.release.prepares = self.prepared_service().filter(|_| !self.is_copy());
         self.release.port = record.main_port();
         self.release.starts_first = order == Some(UpdateOrder::StartFirst);
         self.release.stops_first = order == Some(UpdateOrder::StopFirst);

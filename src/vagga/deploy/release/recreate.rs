@@ -17,19 +17,17 @@ pub fn mark_services(
         let message = format!("cannot recreate services, because {node} does not report their files");
         return Err(VaggaError::new(message).with_hint("upgrade all nodes with `verwalter setup`"));
     }
-    let services = processes.iter().filter(|process| process.is_service());
-    let known = Vec::from_iter(services.map(|service| service.name.clone()));
+    let services = Vec::from_iter(processes.iter_mut().filter(|process| process.is_service()));
+    let known = Vec::from_iter(services.iter().map(|service| service.name.clone()));
     if let Some(name) = names.iter().find(|name| !known.contains(name)) {
         return Err(VaggaError::new(format!("the release has no service {name:?}"))
             .with_exit(exit::USAGE)
             .with_hint(format!("choose from {}", known.join(", "))));
     }
     let token = UnixTime::now().as_millis().to_string();
-    for process in processes.iter_mut().filter(|process| !process.is_copy()) {
-        // The `pre_start` steps run again with their service.
-        let name = process.settings_name();
-        if known.contains(&name) && (names.is_empty() || names.contains(&name)) {
-            process.release.recreation = Some(token.clone());
+    for service in services {
+        if names.is_empty() || names.contains(&service.name) {
+            service.release.recreation = Some(token.clone());
         }
     }
     Ok(())

@@ -315,6 +315,12 @@ impl ReleasePlan {
                 let definitions = new.get(name).zip(old.get(name));
                 definitions.is_some_and(|(new, old)| new.replaces_volume_of(old))
             };
+            let mut related = new.iter().filter(|(name, other)| job.repeats_with(name, other));
+            let is_repeated = related.any(|(name, new)| {
+                let is_same =
+                    |old: &ReleaseProcess| old.image == new.image && old.variables().eq(new.variables());
+                new.recreation.is_some() || !old.get(name).is_some_and(is_same)
+            });
             if job.is_setup && is_set_up(history, name) {
                 if !old.contains_key(name) {
                     self.add(
@@ -324,10 +330,10 @@ impl ReleasePlan {
                         "a setup step runs only once, before the application has a release or data",
                     );
                 }
-            } else if last_success(history, name).is_none_or(|last| {
-                let is_recreated = job.recreation.is_some() && job.recreation != last.recreation;
-                is_recreated || last.image != job.image || !last.variables().eq(job.variables())
-            }) || dependencies(new, name).into_iter().any(gets_other_volume)
+            } else if last_success(history, name)
+                .is_none_or(|last| last.image != job.image || !last.variables().eq(job.variables()))
+                || is_repeated
+                || dependencies(new, name).into_iter().any(gets_other_volume)
             {
                 let action = if manifest.release().runs_jobs() {
                     ChangeAction::Run
@@ -569,8 +575,9 @@ fn differences(old: &ReleaseProcess, new: &ReleaseProcess, in_image: ImageDiffer
         checkouts: _,
         // Checks have entries of their own.
         checks: _,
-        // Only jobs have this setting.
+        // Only jobs have these settings.
         is_setup: _,
+        prepares: _,
         // The rows of the services show these decisions.
         traits: _,
     } = new;

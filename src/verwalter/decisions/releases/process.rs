@@ -83,6 +83,7 @@ impl ScheduledProcess {
             on_unhealthy: _,
             after: _,
             is_setup: _,
+            prepares: _,
             schedule: _,
             time_zone: _,
             timeout_secs: _,
@@ -143,9 +144,6 @@ impl ScheduledProcess {
             if !variables.is_empty() {
                 parts[key] = json!(variables);
             }
-        }
-        if let Some(token) = &self.spec.recreation {
-            parts["recreation"] = json!(token);
         }
         parts.to_string()
     }

@@ -20,6 +20,7 @@ const RELEASE_FIELDS: [&str; 17] = [
     "environ",
     "is_internal",
     "is_setup",
+    "prepares",
     "is_web",
     "memory",
     "networks",

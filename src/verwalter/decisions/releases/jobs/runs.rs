@@ -289,7 +289,7 @@ impl JobStep<'_> {
             .get(name)
             .filter(|_| failure.is_none() && !run.is_outdated)
         {
-            let fingerprint = job.fingerprint(self.rollout.variable_sets());
+            let fingerprint = self.rollout.job_fingerprint(&run.version, job);
             records.succeeded.insert(name.into(), fingerprint);
         }
         self.effects

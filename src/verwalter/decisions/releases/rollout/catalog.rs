@@ -17,6 +17,18 @@ impl RolloutRecords {
         self.releases.values().any(|release| release.contains_key(name))
     }
 
+    /// Identifies all that `job` of the release `version` depends on. The job runs again if this text changes.
+    pub fn job_fingerprint(&self, version: &str, job: &ScheduledProcess) -> String {
+        let (sets, release) = (self.variable_sets(), self.release(version).iter());
+        let related = release.filter(|(name, other)| job.spec.repeats_with(name, &other.spec));
+        let mut text = job.fingerprint(sets);
+        for (_, other) in related {
+            text += &other.fingerprint(sets);
+            text.extend(other.spec.recreation.as_deref());
+        }
+        text
+    }
+
     pub fn variable_sets(&self) -> Option<&VariableSets> {
         self.variable_sets.as_ref()
     }

@@ -51,7 +51,7 @@ impl<'r> ApplicationView<'_, 'r> {
         let is_set_up = !self.state.running.is_empty() || succeeded.is_some() || self.data.is_set_up();
         self.rollout.skips_jobs
             || job.spec.is_setup && is_set_up
-            || succeeded == Some(&job.fingerprint(self.rollout.variable_sets()))
+            || succeeded == Some(&self.rollout.job_fingerprint(&self.state.candidate, job))
                 && self
                     .changed_dependencies(name, ReleaseProcess::replaces_volume_of)
                     .is_empty()

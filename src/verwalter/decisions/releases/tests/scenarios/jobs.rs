@@ -340,6 +340,30 @@ fn a_variable_set_is_stored_once_and_only_its_values_decide_whether_a_job_runs()
 }
 
 #[test]
+fn a_step_runs_again_with_its_service_and_with_the_other_steps() {
+    let step = |image| json!({"kind": "job", "image": image, "prepares": "web"});
+    let mut release = shop(1)
+        .with("first", step("first.1"))
+        .with("second", step("second.1"));
+    let mut cluster = running(release.clone());
+    for (name, change, expected) in [
+        (
+            "db",
+            json!({"environ": {"A": "one"}}),
+            ApplicationJobState::Skipped,
+        ),
+        ("first", step("first.2"), ApplicationJobState::Done),
+        ("web", json!({"image": "web.2"}), ApplicationJobState::Done),
+        ("web", json!({"recreation": "1"}), ApplicationJobState::Done),
+        ("web", json!({"recreation": null}), ApplicationJobState::Skipped),
+    ] {
+        release = release.with(name, change.clone());
+        cluster.deploy(release.clone());
+        assert_eq!(cluster.job_state("second"), expected, "{name} {change}");
+    }
+}
+
+#[test]
 fn a_stopped_service_keeps_its_address_and_starts_before_the_next_migration() {
     let mut cluster = running(shop(1));
     let hosts = cluster.hosts_file();
