@@ -13,6 +13,7 @@ use serde_derive::{Deserialize, Serialize};
 use super::NetworkStep;
 use super::placement::{PlacementRequest, ServicePlacement};
 use crate::releases::input::StepInput;
+use crate::releases::process::ScheduledProcess;
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
@@ -20,8 +21,9 @@ pub struct HomeRecords {
     node: Option<String>,
     /// Takes the place of `node` while that is off.
     interim_node: Option<String>,
-    /// The services that have yet to follow a change of the home.
-    pub(super) pending_services: BTreeSet<String>,
+    /// The services that stay away from the home, because it lacks the memory or because they ran elsewhere before the
+    /// application had a home. Every other service moves there whenever it can.
+    pub(super) resident_elsewhere: BTreeSet<String>,
     /// The nodes that a person has confirmed as off, until they return.
     off_nodes: BTreeSet<String>,
     /// The node to which an instance returns after its failover, by service.
@@ -74,13 +76,27 @@ impl NetworkStep<'_> {
         });
         let home = &mut self.network.home;
         (home.node, home.interim_node, home.origins) = (node, interim_node, origins);
-        // A drained data node stays the home, and gets its instances back when the drain ends.
-        let is_drained = |host: &&String| self.input.nodes.get(*host).is_some_and(|node| node.is_drained);
-        if let Some(host) = home.node.as_ref().filter(is_drained) {
-            let names = self.rollout.services(version).map(|(name, _)| name);
-            let leaving = names.filter(|name| self.input.previous_entry(host, name).is_some());
-            home.pending_services.extend(leaving.cloned());
+        let mut elsewhere = std::mem::take(&mut home.resident_elsewhere);
+        if before.node.is_none() {
+            let roles = self.input.previous.roles.values();
+            elsewhere.extend(roles.flat_map(|role| role.daemons.keys().cloned()));
         }
+        elsewhere.retain(|name| {
+            // A new home may have room. A single instance still stays with its files.
+            let is_retried = |service: &ScheduledProcess| {
+                service.spec.instances > 1 && before.current().is_some_and(|old| Some(old) != home.current())
+            };
+            let is_at_home = home
+                .node
+                .as_ref()
+                .is_some_and(|host| self.input.was_placed(host, name));
+            !is_at_home
+                && self
+                    .rollout
+                    .service(version, name)
+                    .is_some_and(|service| !is_retried(service))
+        });
+        home.resident_elsewhere = elsewhere;
         if let Some(host) = home
             .current()
             .filter(|host| before.current().is_some_and(|old| old != *host))
@@ -89,24 +105,33 @@ impl NetworkStep<'_> {
                 (Some(_), Some(off)) => format!("{host} stands in for the home, {off}"),
                 _ => format!("the home is now {host}"),
             });
-            // A single instance that has its files on a third node stays there.
-            let former_home = before.node.as_ref().filter(|_| before.node != home.node);
-            let following = self.rollout.services(version).filter(|(name, service)| {
-                service.spec.instances > 1
-                    || before.origins.contains_key(*name)
-                    || former_home.is_some_and(|host| self.input.was_placed(host, name))
-            });
-            home.pending_services
-                .extend(following.map(|(name, _)| name.clone()));
         }
     }
 
-    /// Returns whether the placer has been free to move an instance to the home, which may have lacked the memory. An
-    /// outage can keep the instance on its node, or lead it to its origin or to a stand-in.
-    pub(super) fn has_followed_home(&self, request: &PlacementRequest) -> bool {
-        let placed = self.network.placements[&request.service].placed.iter();
-        let reachable = placed.filter(|(host, _)| self.input.node_if_up(host).is_some());
-        request.preferred_host == self.network.home.node
+    /// An instance whose origin is among the usable `hosts` returns there first.
+    pub(super) fn must_follow_home(&self, service: &str, hosts: &[String]) -> bool {
+        let home = &self.network.home;
+        !home.resident_elsewhere.contains(service)
+            && home
+                .origins
+                .get(service)
+                .is_none_or(|origin| !hosts.contains(origin))
+            && home
+                .current()
+                .is_some_and(|host| !self.input.was_placed(host, service))
+    }
+
+    /// Returns whether the placer has kept a service from the home, although no outage held its instances elsewhere.
+    pub(super) fn lacks_room_at_home(&self, request: &PlacementRequest) -> bool {
+        let (home, placed) = (
+            &self.network.home,
+            &self.network.placements[&request.service].placed,
+        );
+        let reachable = placed
+            .iter()
+            .filter(|(host, _)| self.input.node_if_up(host).is_some());
+        home.interim_node.is_none()
+            && home.node.as_ref().is_some_and(|host| !placed.contains_key(host))
             && reachable.map(|(_, count)| count).sum::<u32>() >= request.instances
     }
 

@@ -92,10 +92,7 @@ impl NetworkStep<'_> {
         let hosts = Vec::from_iter(hosts.cloned());
         let has_node_returned = self.track_vacated_nodes(&hosts);
         let can_fill_home = self.is_settled() && home.as_ref().is_some_and(|host| hosts.contains(host));
-        let wanted = self.wanted_services();
-        let pending = &mut self.network.home.pending_services;
-        pending.retain(|name| wanted.get(name).is_some_and(|request| !request.has_volume));
-        let mut requests = Vec::from_iter(wanted);
+        let mut requests = Vec::from_iter(self.wanted_services());
         // Services with volumes reserve their memory first, because no other node can run them.
         requests.sort_by_key(|(_, request)| !request.has_volume);
         for (name, mut request) in requests {
@@ -104,7 +101,7 @@ impl NetworkStep<'_> {
             } else if !request.has_volume {
                 // Moving a single instance would discard its files, and what it holds in memory, such as a queue.
                 let undoes_outage = has_node_returned && request.instances > 1;
-                let follows_home = can_fill_home && self.network.home.pending_services.contains(&name);
+                let follows_home = can_fill_home && self.must_follow_home(&name, &hosts);
                 request.rebalance = follows_home || undoes_outage;
                 request.hosts.clone_from(&hosts);
                 let origin = self
@@ -115,8 +112,8 @@ impl NetworkStep<'_> {
                     .filter(|host| hosts.contains(host));
                 request.preferred_host = origin.or(home.as_ref()).cloned();
                 self.place_movable(&request, placer, base);
-                if follows_home && self.has_followed_home(&request) {
-                    self.network.home.pending_services.remove(&name);
+                if follows_home && self.lacks_room_at_home(&request) {
+                    self.network.home.resident_elsewhere.insert(name);
                 }
                 continue;
             } else {
