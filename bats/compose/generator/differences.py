@@ -166,7 +166,7 @@ def has_swapped_user(context: Context) -> bool:
     """Such a user can write to root's directories, and every service that shares one sees these files."""
     mounting = [name for name, service in context.services.items() if "/uploads" in json.dumps(service.get("volumes"))]
     swapped = [name for name in mounting if not context.docker.get(Field(name, "user"), "").startswith("0:")]
-    if context.difference.field.aspect != "content":
+    if context.difference.field.aspect != "content" or context.difference.expected == "unreadable":
         return context.difference.field.service in swapped
     expected, actual = (set(str(value).split()) for value in context.values)
     return expected < actual and all(name.rpartition(".")[0] in swapped for name in actual - expected)
@@ -227,6 +227,7 @@ def is_restart_without_policy(context: Context) -> bool:
 
 def shared_differences(page: str) -> list[NamedDifference]:
     return [
+        NamedDifference(KEY_TABLE, "`oom_score_adj`, `mem_reservation`", "setting oom_score_adj"),
         NamedDifference(page, "tmpfs: has mode 1777 unless it sets one, and allows executing",
                         "(mode|writable|allows programs) .*", is_tmpfs_default),
         NamedDifference(page, "It keeps its mode after a restart", "(mode|writable|content|allows programs) .*", keeps_tmpfs_mode),

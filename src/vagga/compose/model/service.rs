@@ -130,6 +130,8 @@ impl ComposeService {
             image_source: build::image_source(source, name, item),
             platform: item
                 .get_string("platform")
+                // Without an architecture, that of the host applies.
+                .filter(|platform| platform != "linux")
                 .or_else(|| build::default_platform(source, item)),
             always_pulls: item.has_flag("build.pull")
                 || item.get_text("pull_policy").is_some_and(is_repeated_pull),
