@@ -3,7 +3,7 @@
 import json
 import posixpath
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from .cases import Case, Document, Step, document_at, has_replicas
@@ -52,6 +52,8 @@ class Context:
     services: Document
     previous_services: Document
     step: Step
+    # The steps so far.
+    steps: Sequence[Step]
     docker: Observation
     # The services that an earlier step has crashed.
     crashed: set[str]
@@ -198,6 +200,13 @@ def keeps_files_of_exited_service(context: Context) -> bool:
     return is_edited and name in context.crashed and str(context.difference.actual).startswith(context.difference.expected or "")
 
 
+def has_inherited_files(context: Context) -> bool:
+    """The edit has given the service a volume, or an image that may declare one."""
+    edits = [step for step in context.steps if step.service == context.difference.field.service and step.key in ("volumes", "image")]
+    expected, actual = (set(str(value).split()) for value in context.values)
+    return expected < actual and any(context.subject == "/var/cache" or context.subject in json.dumps(edit.value) for edit in edits)
+
+
 def is_name_of_exited_service(context: Context) -> bool:
     names = json.dumps([[name, context.services[name]] for name in context.exited_services()])
     service = re.sub(r"^slot00-(.*)-1$", r"\1", context.subject)
@@ -291,6 +300,8 @@ NAMED = {
                         "time zone", lambda it: bool(it.docker_value("variable", "TZ"))),
         NamedDifference("docs/deploy.md", "| A Compose `tmpfs` without a size | 1 GiB |",
                         "size .*", lambda it: it.tmpfs_options() is not None and it.values[1] == str(1 << 30)),
+        NamedDifference("docs/deploy.md", "The new volume starts with the files that the running instance has there",
+                        "content .*", has_inherited_files),
         NamedDifference(PRODUCTION_HELP, "ulimits.core of 0: is 1 byte", "limit core", lambda it: it.values == ("0 0", "1 1")),
         NamedDifference(PRODUCTION_HELP, "also resolves despite a container_name", "name .*", is_replaced_container_name),
         NamedDifference(PRODUCTION_HELP, "Name of an exited service: still resolves", "name .*", is_name_of_exited_service),
@@ -328,7 +339,7 @@ def without_named(differences: list[Difference], case: Case, step: int, docker: 
     crashed = {earlier.service for earlier in case.steps[:step] if earlier.operation == "crash"}
 
     def is_named(difference: Difference) -> bool:
-        context = Context(difference, services, previous_services, case.steps[step], docker, crashed)
+        context = Context(difference, services, previous_services, case.steps[step], case.steps[: step + 1], docker, crashed)
         field = f"{difference.field.aspect} {difference.field.subject}".strip()
         return any(re.fullmatch(named.fields, field) and named.applies(context) for named in NAMED[difference.tool])
 

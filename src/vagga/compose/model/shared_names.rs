@@ -70,7 +70,10 @@ impl SpecReader<'_> {
                     .map(|(owner, _)| *owner),
             );
             let is_split = services.len() > 1 && alias_sources.get(name).is_some_and(|keys| keys.len() > 1);
-            if name.is_empty() || wrong.is_empty() && !is_split || wrong.len() == services.len() {
+            // Docker spreads the clients over all services that have an alias, whereas production picks one.
+            let is_spread = services.len() > 1 && alias_sources.contains_key(name);
+            if name.is_empty() || wrong.is_empty() && !is_split && !is_spread || wrong.len() == services.len()
+            {
                 continue;
             }
             let setting = RefusedSetting {
@@ -126,7 +129,7 @@ mod tests {
                 "networks: {b: {aliases: [db]}}",
                 "networks: {b: {aliases: [db]}}",
                 "networks: [b]",
-                ["", ""],
+                ["", "aliases=db!"],
             ),
             (
                 "links: ['live:db']",

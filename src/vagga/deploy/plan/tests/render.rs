@@ -12,7 +12,7 @@ use crate::plan::record::Origin;
 use crate::plan::{Planning, ReleasePlan, Stop};
 
 /// The fields of a process's manifest entry that a plan shows besides its record.
-const RELEASE_FIELDS: [&str; 17] = [
+const RELEASE_FIELDS: [&str; 18] = [
     "drains",
     "starts_first",
     "stops_first",
