@@ -182,7 +182,7 @@ pub fn processes_text(application: &str, view: &ApplicationClusterView) -> Strin
                 operation.kind, operation.target
             )
         }))
-        .chain(home_summary(report))
+        .chain(home_summary(view))
         .chain(own_proxy.map(|_| format!("{application}: {UNMEASURED_WITH_OWN_PROXY}")))
         .chain(waiting.map(|subject| format!("the release is waiting for {subject}")))
         .chain(problems(view))
@@ -231,11 +231,14 @@ pub fn processes_text(application: &str, view: &ApplicationClusterView) -> Strin
 }
 
 /// A service is missing from the home for lack of memory, during a drain, or until the first `balance` after an upgrade.
-fn home_summary(report: &ApplicationReport) -> Option<String> {
+fn home_summary(view: &ApplicationClusterView) -> Option<String> {
+    let report = &view.overview;
     let home = report.status.home.as_ref().filter(|_| report.nodes.len() > 1)?;
-    let missing = report.processes.iter().filter(|(_, process)| {
-        let placement = &process.placement;
-        process.kind == ReleaseProcessKind::Service && !placement.is_empty() && !placement.contains_key(home)
+    let missing = report.processes.iter().filter(|(name, process)| {
+        process.kind == ReleaseProcessKind::Service
+            && !process.is_stopped
+            && view.reports.contains_key(home)
+            && instances(name, view).all(|(node, _)| node != home)
     });
     Some(
         match &*Vec::from_iter(missing.map(|(name, _)| &**name)).join(", ") {

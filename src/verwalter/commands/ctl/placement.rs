@@ -55,7 +55,7 @@ impl DrainOptions {
             )),
             (true, false) => {
                 print_line(&format!(
-                    "{host} is available for scheduling again; to move instances to it, run `verwalter balance`"
+                    "{host} is available for scheduling again; to spread the instances evenly, run `verwalter balance`"
                 ))?;
                 Ok(())
             }

@@ -108,10 +108,12 @@ impl NetworkStep<'_> {
         }
     }
 
-    /// An instance whose origin is among the usable `hosts` returns there first.
-    pub(super) fn must_follow_home(&self, service: &str, hosts: &[String]) -> bool {
-        let home = &self.network.home;
+    /// An instance whose origin is among the usable `hosts` returns there first. A single instance does not give up its
+    /// files for a stand-in.
+    pub(super) fn must_follow_home(&self, request: &PlacementRequest, hosts: &[String]) -> bool {
+        let (home, service) = (&self.network.home, &request.service);
         !home.resident_elsewhere.contains(service)
+            && (request.instances > 1 || home.interim_node.is_none())
             && home
                 .origins
                 .get(service)

@@ -101,7 +101,7 @@ impl NetworkStep<'_> {
             } else if !request.has_volume {
                 // Moving a single instance would discard its files, and what it holds in memory, such as a queue.
                 let undoes_outage = has_node_returned && request.instances > 1;
-                let follows_home = can_fill_home && self.must_follow_home(&name, &hosts);
+                let follows_home = can_fill_home && self.must_follow_home(&request, &hosts);
                 request.rebalance = follows_home || undoes_outage;
                 request.hosts.clone_from(&hosts);
                 let origin = self
