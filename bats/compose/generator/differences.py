@@ -215,10 +215,20 @@ def is_name_of_exited_service(context: Context) -> bool:
     return (is_added(context) or is_extended) and f'"{service}"' in names
 
 
+def edited_policies(context: Context) -> set[str]:
+    """Returns the restart policies before and after an edit of that key."""
+    versions = (context.previous_services, context.services) if context.step.key == "restart" else ()
+    return {services[context.step.service].get("restart", "no") for services in versions}
+
+
+def is_edit_between_unlimited_policies(context: Context) -> bool:
+    policies = edited_policies(context)
+    return context.values == ("True", "False") and bool(policies) and not any(":" in policy for policy in policies)
+
+
 def is_edit_without_effect(context: Context, unobserved_keys: tuple[str, ...]) -> bool:
     """The other fields report an edit that has not reached the instance, except for the keys that the probe cannot observe."""
-    policies = {services.get(context.step.service, {}).get("restart", "no") for services in (context.services, context.previous_services)}
-    spells_out_default = context.step.key == "restart" and policies == {"no"}
+    spells_out_default = edited_policies(context) == {"no"}
     return context.values == ("True", "False") and (context.step.key not in unobserved_keys or spells_out_default)
 
 
@@ -314,6 +324,7 @@ NAMED = {
         NamedDifference(PRODUCTION_HELP, "Edit of a label, an alias or a container_name: the instance is not replaced", "replaced by edit",
                         lambda it: is_edit_without_effect(it, (*LIFECYCLE_KEYS, "cpus", "mem_limit", "pids_limit"))),
         NamedDifference(PRODUCTION_HELP, "Service that exits: restarts after a failure", "restarts .*", is_restart_without_policy),
+        NamedDifference(PRODUCTION_HELP, "Only on-failure:N sets a limit", "replaced by edit", is_edit_between_unlimited_policies),
         NamedDifference(TABLE, "`deploy` starts all, and fails unless all become healthy",
                         "exit code 1[01] .*", lambda it: bool(it.exited_services())),
         NamedDifference(TABLE, "Only domains and [the sandbox's ports]", "local port .*"),

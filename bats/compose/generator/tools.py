@@ -269,6 +269,9 @@ class Production(Development):
         self.has_release |= not self.is_stop(result)
         return result
 
+    def is_stop(self, result: Result) -> bool:
+        return super().is_stop(result) or (result.returncode == 1 and "or confirm with `vagga deploy" in result.stdout)
+
     def deploy(self) -> Result:
         return self.command("deploy", "--yes", "--wait", f"{120 * TIMEOUT_SCALE}s")
 
