@@ -257,7 +257,8 @@ YAML
     [[ $(rows events | grep -v tick | xargs) =~ ^migrated\ started\ [1-9][0-9]\ imported$ ]]
     within 120 prints '^tick$' rows events
 
-    sed -i 's/sh record.sh started/echo no cache; exit 3;/' compose.override.yaml
+    # The step would run again with its service, and a release that has migrated the data is not rolled back.
+    sed -i '/pre_start/d; s/sh record.sh started/echo no cache; exit 3;/' compose.override.yaml
     run -10 shop deploy
     contains "$output" 'post-start hook 1 failed'
     within 30 prints '^stopping$' rows events
