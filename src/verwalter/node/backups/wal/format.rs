@@ -1,4 +1,4 @@
-//! PostgreSQL's control file and log records, in the versions 13 to 18. This module performs no I/O.
+//! PostgreSQL's control file and log records, in the versions 13 to 19. This module performs no I/O.
 //!
 //! The layouts are those of `pg_control.h`, `xlog_internal.h` and `xlogrecord.h` on 64-bit systems.
 
@@ -15,6 +15,9 @@ const CONTROL_STATE_OFFSET: usize = 16;
 const CONTINUES_RECORD: u16 = 1;
 /// A crash has prevented the rest of the previous page's record from being written.
 const ABORTS_RECORD: u16 = 8;
+/// Version 19 has moved that flag to a bit that older versions set on almost every page.
+const ABORTS_RECORD_SINCE_19: u16 = 4;
+const PAGE_MAGIC_OF_19: u16 = 0xd122;
 /// PostgreSQL counts microseconds from the year 2000.
 const EPOCH_MICROS: i64 = 946_684_800_000_000;
 const STATE_SHUT_DOWN: u32 = 1;
@@ -92,17 +95,19 @@ impl ControlFile {
     pub fn parse(bytes: &[u8]) -> Result<ControlFile, &'static str> {
         const DAMAGED: &str = "its file pg_control is damaged";
         let number = |offset| u32_at(bytes, offset).ok_or(DAMAGED);
-        let checksum_offset = match number(8)? {
-            1300 | 1700 => 288,
-            1800 => 292,
-            _ => return Err("only the versions 13 to 18 of PostgreSQL are supported"),
+        let [recovery_offset, level_offset, sizes_offset, checksum_offset] = match number(8)? {
+            1300 | 1700 => [144, 172, 224, 288],
+            1800 => [144, 172, 224, 292],
+            1905 => [152, 180, 236, 308],
+            _ => return Err("only the versions 13 to 19 of PostgreSQL are supported"),
         };
         if number(checksum_offset)? != crc32c(&[&bytes[..checksum_offset]]) {
             return Err(DAMAGED);
         }
         let (state, timeline) = (number(CONTROL_STATE_OFFSET)?, number(48)?);
-        let (recovery_timeline, wal_level) = (number(144)?, number(172)?);
-        let (page_bytes, segment_bytes) = (u64::from(number(224)?), u64::from(number(228)?));
+        let (recovery_timeline, wal_level) = (number(recovery_offset)?, number(level_offset)?);
+        let page_bytes = u64::from(number(sizes_offset)?);
+        let segment_bytes = u64::from(number(sizes_offset + 4)?);
         if page_bytes != PAGE_BYTES
             || !segment_bytes.is_power_of_two()
             || !(1 << 20..=1 << 30).contains(&segment_bytes)
@@ -163,8 +168,12 @@ pub fn read_record(bytes: &[u8], cursor: &WalCursor, segment_bytes: u64) -> Resu
                 PAGE_HEADER_BYTES
             };
             let header = bytes.get(offset..offset + size).ok_or(NoRecord::Truncated)?;
-            let flags = field(header, 2).map_or(0, u16::from_ne_bytes);
-            if flags & ABORTS_RECORD != 0 {
+            let [magic, flags] = [0, 2].map(|offset| field(header, offset).map_or(0, u16::from_ne_bytes));
+            let aborts_record = match magic {
+                PAGE_MAGIC_OF_19.. => ABORTS_RECORD_SINCE_19,
+                _ => ABORTS_RECORD,
+            };
+            if flags & aborts_record != 0 {
                 record.clear();
             }
             let remaining = u32_at(header, 16).filter(|_| flags & CONTINUES_RECORD != 0);
@@ -427,13 +436,27 @@ mod tests {
 
     #[test]
     fn a_record_that_a_crash_has_cut_off_is_skipped() {
-        let mut log = SampleLog::default();
-        log.commit(1);
-        let mut crashed = log.clone();
-        crashed.add(10, 0, &[7; 9000]);
-        log.bytes = crashed.bytes[..8192].to_vec();
-        log.start_page(ABORTS_RECORD, 0);
-        log.add(0, 0, &[]);
-        assert_eq!(log.read().0, [Commit(UnixTime::from_secs(1)), Checkpoint]);
+        for (magic, flag, is_skipped) in [(0xd118_u16, 8, true), (0xd118, 4, false), (0xd122, 4, true)] {
+            let mut log = SampleLog::default();
+            log.commit(1);
+            let mut crashed = log.clone();
+            crashed.add(10, 0, &[7; 9000]);
+            log.bytes = crashed.bytes[..8192].to_vec();
+            log.start_page(flag, 0);
+            log.bytes[8192..][..2].copy_from_slice(&magic.to_ne_bytes());
+            log.add(0, 0, &[]);
+            let kinds = [Commit(UnixTime::from_secs(1)), Checkpoint];
+            assert_eq!(log.read().0, kinds[..1 + usize::from(is_skipped)]);
+        }
+    }
+
+    #[test]
+    fn the_control_file_of_version_19_is_read() {
+        let mut bytes = *include_bytes!("samples/pg_control-19");
+        let control = ControlFile::parse(&bytes).unwrap();
+        assert_eq!((control.timeline, control.segment_bytes), (1, 16 << 20));
+        assert!(control.is_shut_down);
+        control.mark_running(&mut bytes);
+        assert!(ControlFile::parse(&bytes).unwrap().is_in_production);
     }
 }
