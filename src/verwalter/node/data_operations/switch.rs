@@ -18,6 +18,7 @@ use super::kept_volumes::VolumeSelection;
 use super::session::{DataSession, progress};
 use crate::backups::child::ProgressCheck;
 use crate::backups::run::random_id;
+use crate::backups::wal::database;
 use crate::host::data_directory::{self, DataDirectory};
 use crate::progress::{self, begin_phase};
 
@@ -181,6 +182,7 @@ impl<'a> DataSwitch<'a> {
                     .data_outcome
                     .as_ref()
                     .is_some_and(|outcome| outcome.id == self.operation.id && outcome.is_serving)
+                    && !database::is_any_starting(&self.session.directory.path)
             },
         )?;
         if !is_serving {

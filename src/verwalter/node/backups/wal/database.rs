@@ -24,6 +24,7 @@ const MAX_POLLED_ENTRIES: usize = 1000;
 const MAX_DATABASES: usize = 8;
 const MAX_SEGMENTS: usize = 100_000;
 const CONTROL_BYTES: u64 = 512;
+const MAX_PID_FILE_BYTES: u64 = 16 << 10;
 /// A read can overlap with PostgreSQL's write.
 const CONTROL_READ_ATTEMPTS: usize = 3;
 const FIRST_READ_BYTES: usize = 16 << 10;
@@ -79,6 +80,17 @@ impl DatabaseSearch {
 /// Searches volumes of any size.
 pub fn all_data_dirs(root: &Path) -> BTreeSet<String> {
     data_dirs(root, usize::MAX)
+}
+
+/// Returns whether a server still rejects its clients. PostgreSQL listens on its port before it recovers from a crash.
+pub fn is_any_starting(root: &Path) -> bool {
+    let is_starting = |path: &String| -> io::Result<bool> {
+        let file = open_file(&open_path(root, path)?, "postmaster.pid", OFlag::O_RDONLY)?;
+        let text = io::read_to_string(file.take(MAX_PID_FILE_BYTES))?;
+        Ok(text.lines().last() == Some("starting"))
+    };
+    let paths = data_dirs(root, MAX_POLLED_ENTRIES);
+    paths.iter().any(|path| is_starting(path).unwrap_or(false))
 }
 
 fn data_dirs(root: &Path, max_entries: usize) -> BTreeSet<String> {

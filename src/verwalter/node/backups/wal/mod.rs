@@ -22,7 +22,7 @@
 
 pub mod catalog;
 mod chunk;
-pub(super) mod database;
+pub(crate) mod database;
 pub(crate) mod follower;
 mod format;
 mod reader;

@@ -13,10 +13,11 @@ use std::process::{Command, Stdio};
 use std::thread;
 use std::time::Duration;
 
+use sys::deadline;
 use sys::testing::TestTempDir;
 use sys::time::UnixTime;
 
-use super::database::DatabaseSearch;
+use super::database::{DatabaseSearch, is_any_starting};
 use super::reader::LogReader;
 use super::replay::{LogReplay, ReplayProgress};
 use super::spool::LogSpool;
@@ -235,6 +236,38 @@ fn a_base_from_a_cleanly_stopped_server_still_replays_the_log() {
     fixture.live.insert(999);
     let end = fixture.mark();
     assert_eq!([while_stopped, end].map(|time| fixture.count_at(time)), [1, 1000]);
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_server_counts_as_starting_until_it_accepts_clients() {
+    let fixture = Fixture::new();
+    let (base, gate) = (&fixture.base, fixture.base.data().join("recovery.signal"));
+    let wait_for = |is_starting| {
+        let is_reached = || is_any_starting(&base.0) == is_starting;
+        assert!(deadline::wait_until(
+            Duration::from_secs(600),
+            Duration::from_millis(5),
+            is_reached
+        ));
+    };
+    assert!(!is_any_starting(&fixture.live.0) && !is_any_starting(&base.0));
+    // The recovery waits for its archive until that file has content.
+    fs::write(&gate, "").unwrap();
+    let options = format!(
+        "-k {} -c restore_command='while [ -e recovery.signal -a ! -s recovery.signal ]; do sleep 0.1; done; false'",
+        base.data().display()
+    );
+    let mut start = base.command("pg_ctl");
+    output(
+        start
+            .args(["start", "-W", "-o", &options, "-l"])
+            .arg(base.0.with_extension("log")),
+    );
+    wait_for(true);
+    fs::write(&gate, "open").unwrap();
+    wait_for(false);
+    assert_eq!(base.count(), 0);
 }
 
 #[test]
