@@ -201,9 +201,10 @@ def keeps_files_of_exited_service(context: Context) -> bool:
 
 
 def has_inherited_files(context: Context) -> bool:
-    """The edit has given the service a volume, or an image that may declare one."""
-    edits = [step for step in context.steps if step.service == context.difference.field.service and step.key in ("volumes", "image")]
+    """An edit has given the writer a volume, or an image that may declare one. Every service with that volume sees the files."""
     expected, actual = (set(str(value).split()) for value in context.values)
+    writers = {name.rpartition(".")[0] for name in actual - expected}
+    edits = [step for step in context.steps if {step.service} == writers and step.key in ("volumes", "image")]
     return expected < actual and any(context.subject == "/var/cache" or context.subject in json.dumps(edit.value) for edit in edits)
 
 
