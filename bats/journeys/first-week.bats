@@ -257,6 +257,12 @@ YAML
     [[ $(rows events | grep -v tick | xargs) =~ ^migrated\ started\ [1-9][0-9]\ imported$ ]]
     within 120 prints '^tick$' rows events
 
+    worker=$(instances worker)
+    sed -i 's/record.sh migrated/record.sh prepared/' compose.override.yaml
+    run -0 shop deploy
+    contains "$output" 'restarts with worker-pre-start-1'
+    [ "$(instances worker)" != "$worker" ]
+
     # The step would run again with its service, and a release that has migrated the data is not rolled back.
     sed -i '/pre_start/d; s/sh record.sh started/echo no cache; exit 3;/' compose.override.yaml
     run -10 shop deploy

@@ -31,7 +31,12 @@ pub fn check(
         let name = step.prepared_service();
         if let Some(service) = processes.iter().find(|other| Some(&other.name) == name.as_ref()) {
             check_data_store(step, service, context, problems);
-            check_new_volumes(step, service, context, problems);
+            let mut earlier = processes
+                .iter()
+                .filter(|other| step.release.after.contains(&other.name));
+            if earlier.all(|other| other.prepared_service() != name) {
+                check_new_volumes(step, service, context, problems);
+            }
         }
     }
 }
@@ -86,10 +91,10 @@ fn check_new_volumes(
                 context.file,
                 [format!("empty-volume:{}={point}", step.name)],
                 format!(
-                    "{}: this step has another image, so it would not find the files that {name} has in {point}.",
+                    "{}: this step has another image, so the new volume at {point} would lack the files of {name}'s image.",
                     step.location()
                 ),
-                "Remove `image` from the step.",
+                "Remove `image` from the step, or put a step without it first.",
             );
         }
     }

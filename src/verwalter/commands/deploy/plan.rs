@@ -404,10 +404,19 @@ impl ReleasePlan {
             (Some(old), Some(new)) => {
                 old.image != new.image || old.memory != new.memory || !old.variables().eq(new.variables())
             }
-            (_, new) => new.is_some_and(|new| new.kind == ReleaseProcessKind::Service),
+            (_, new) => {
+                new.is_some_and(|new| new.kind == ReleaseProcessKind::Service || new.prepares.is_some())
+            }
         };
         for (name, service) in new.iter().filter(|(name, _)| !restarts(name)) {
-            let mut triggers = service.traits.iter().flat_map(|traits| &traits.restarts_with);
+            let steps = new
+                .keys()
+                .filter(|step| new[*step].prepares.as_ref() == Some(name));
+            let mut triggers = service
+                .traits
+                .iter()
+                .flat_map(|traits| &traits.restarts_with)
+                .chain(steps);
             if let Some(other) = triggers.find(|other| restarts(other)) {
                 self.add(
                     ChangeAction::Update,

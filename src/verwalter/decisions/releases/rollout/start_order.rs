@@ -9,16 +9,27 @@ use crate::releases::period_start;
 use crate::releases::process::dependencies;
 
 impl RolloutStep<'_> {
-    /// Makes `version` restart the services that have `restart: true` for a dependency that differs from `current`.
+    /// Makes `version` restart the services that have `restart: true` for a dependency that differs from `current`,
+    /// and those whose `pre_start` steps differ.
     pub(super) fn restart_dependents(&mut self, current: &str, version: &str) {
         let changed = self.rollout.changed_services(current, version);
+        let (old, new) = (self.rollout.release(current), self.rollout.release(version));
+        let sets = self.rollout.variable_sets();
+        let prepared = BTreeSet::from_iter(new.iter().filter_map(|(name, step)| {
+            let service = step.spec.prepares.clone()?;
+            let is_same = old
+                .get(name)
+                .is_some_and(|old| old.fingerprint(sets) == step.fingerprint(sets));
+            (!is_same).then_some(service)
+        }));
         for (name, service) in self.rollout.releases.get_mut(version).into_iter().flatten() {
             let mut triggers = service
                 .spec
                 .traits
                 .iter()
                 .flat_map(|traits| &traits.restarts_with);
-            if !changed.contains(name) && triggers.any(|other| changed.contains(other)) {
+            let is_triggered = prepared.contains(name) || triggers.any(|other| changed.contains(other));
+            if !changed.contains(name) && is_triggered {
                 service.spec.restart = Some(version.into());
             }
         }

@@ -364,6 +364,18 @@ fn a_step_runs_again_with_its_service_and_with_the_other_steps() {
 }
 
 #[test]
+fn a_service_restarts_once_after_its_step_has_changed() {
+    let release = |image| shop(1).with("step", json!({"kind": "job", "image": image, "prepares": "web"}));
+    let mut cluster = running(release("step.1"));
+    cluster.take_starts();
+    for is_changed in [true, false] {
+        assert_eq!(cluster.deploy(release("step.2")), Deployed);
+        let starts = cluster.take_starts();
+        assert_eq!(starts.contains("web"), is_changed, "{starts}");
+    }
+}
+
+#[test]
 fn a_stopped_service_keeps_its_address_and_starts_before_the_next_migration() {
     let mut cluster = running(shop(1));
     let hosts = cluster.hosts_file();
