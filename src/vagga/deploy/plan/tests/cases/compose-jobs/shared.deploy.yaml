@@ -1,2 +1,2 @@
 compose: {files: [compose.yaml, volumes.yaml]}
-ignore: [concurrent-step:store, empty-volume:web-pre-start-2=/uploads]
+ignore: [concurrent-step:store]

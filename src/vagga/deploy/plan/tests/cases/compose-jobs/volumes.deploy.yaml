@@ -1,1 +1,1 @@
-compose: {files: [compose.yaml, volumes.yaml]}
+compose: {files: [compose.yaml, volumes.yaml, other-image.yaml]}

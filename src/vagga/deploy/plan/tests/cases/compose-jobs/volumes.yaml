@@ -1,3 +1,3 @@
 services:
-  web: { image: uploads, volumes: [/generated], pre_start: !override [{ image: tools, command: [seed], environment: [MODE=seed] }, { image: tools, command: [fix] }] }
+  web: { image: uploads, volumes: [/generated] }
   store: { image: store, volumes: ["/var/lib/mysql"], pre_start: [{ command: repair }] }

@@ -1,0 +1,2 @@
+services:
+  web: { pre_start: !override [{ image: tools, command: [seed] }] }
